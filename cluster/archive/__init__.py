@@ -1,14 +1,14 @@
-"""What an archive in an object store contains: the names of its objects and their bytes. Nothing here talks to a store.
+"""The format of the archive: object names, encodings and retention rules. This package performs no I/O.
 
-names      where each object is
-objects    the form that all objects share: a header, compressed frames, a digest
-identity   the id that tells one archive from another
-logs       committed log entries of many shards
-bases      records of one shard, behind which entries are replayed
-packs      records of documents that nobody uses
+names      the name of each kind of object
+objects    the envelope that all objects share: header, compressed frames and digest
+identity   the random id that distinguishes one archive from another
+logs       log objects, which hold committed entries of many shards
+bases      base backups, which hold the checkpoints of one shard
+packs      the checkpoints of cold documents
 history    old commands of documents
-files      large files that documents name
-erased     notes of what no restore may bring back
-hints      what retention must know of the log
-retention  what is still needed of all this
+files      large files that documents reference
+erased     erasure markers, which keep erased documents out of restores
+hints      facts from the log that retention needs
+retention  decides which objects are still needed
 """

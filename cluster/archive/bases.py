@@ -1,8 +1,8 @@
-"""Bases: the records of a shard, as a snapshot between replicas has them, in objects that follow each other.
+"""The format of bases (base backups) and of archived bundles.
 
-A base is not a copy at one instant. Its records contain all entries up to its point, and some contain later ones, up to
-`through`. Replay begins behind the point, and skips for each document what its record has already. So every moment from
-`through` on can be reached from here.
+A base holds a shard's checkpoints, like a Raft snapshot, in a sequence of objects. It is a fuzzy snapshot: every checkpoint
+includes all entries up to the base's *point*, and some include later ones, up to `through`. Replay starts after the point and
+skips the entries that a document's checkpoint already includes. A base can therefore restore any index from `through` onward.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ from cluster.raft.lineage import Lineage
 
 FILE_HASH_BYTES = 32
 Records = list[tuple[bytes, bytes]]
-"""(stored name, record body), in the order of the names."""
+"""(stored name, encoded checkpoint) pairs, sorted by name."""
 
 LastRow = tuple[bytes, int, int, int, bytes]
-"""(stored name, epoch, first index, count, body) of the history row that led to a record. With it, a restored document has a
-history that can be run, like one whose old commands were deleted."""
+"""(stored name, epoch, first index, count, body) of the history row that produced a checkpoint. It gives a restored document a
+replayable history, like that of a document whose old commands were deleted.
+"""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_records = msgspec.msgpack.Decoder(Records).decode
@@ -32,12 +33,17 @@ _decode_rows = msgspec.msgpack.Decoder(list[LastRow]).decode
 
 
 class BaseEnd(Struct, frozen=True, array_like=True):
-    """The last object of a base. objects: how many objects with records it has.
+    """The manifest of a base, stored last as its `end` object.
 
-    term: of the entry at the point. through: no record contains a later entry. now_ms: the shard's time there.
-    start, end: the interval of key hashes that the shard owned. recovered, lines: its lineage, as in its configuration.
-    packs: those that have the state of its documents (`cluster.archive.packs`). began_ms: when it was begun, by the
-    shard's time; 0 before release 0.4. It contains all earlier commands, also if the shard was idle since `now_ms`.
+    objects: the number of checkpoint objects.
+    term: the term of the entry at the base's point.
+    through: the highest index that any checkpoint includes.
+    now_ms: the shard's time at `through`.
+    start, end: the range of key hashes that the shard owned.
+    recovered, lines: the shard's lineage, as in its Raft configuration.
+    packs: the packs that hold its cold documents (`cluster.archive.packs`).
+    began_ms: the shard's time when the base was started; 0 before release 0.4. The base contains all earlier commands, even if
+    the shard had been idle since `now_ms`.
     """
 
     objects: int
@@ -53,24 +59,24 @@ class BaseEnd(Struct, frozen=True, array_like=True):
 
     @property
     def lineage(self) -> Lineage:
-        """The history that the base belongs to."""
+        """The lineage of the history to which the base belongs."""
         return Lineage(self.recovered, self.lines)
 
 
 def encode_records(
     cluster: str, semantics: int, base: BaseName, number: int, records: Records, rows: Sequence[LastRow] = ()
 ) -> bytes:
-    """The bytes of the object `base.records(number)`. rows: of most of the records."""
+    """Encode the object `base.records(number)`. `rows` has the last history row of most of the documents."""
     return seal(cluster, semantics, (base.folder, number), [_encode(records), _encode(rows)])
 
 
 def decode_records(body: bytes, cluster: str, base: BaseName, number: int) -> Records:
-    """Raises ArchiveDamaged."""
+    """Decode the checkpoints in an object of a base. Raises ArchiveDamaged."""
     return decode_with_rows(body, cluster, base, number)[0]
 
 
 def decode_with_rows(body: bytes, cluster: str, base: BaseName, number: int) -> tuple[Records, list[LastRow]]:
-    """Raises ArchiveDamaged."""
+    """Decode the checkpoints and last history rows in an object of a base. Raises ArchiveDamaged."""
     name = base.records(number)
     place, frames = unseal(name, body, cluster, tuple[str, int])
     check_place(name, place, (base.folder, number))
@@ -78,7 +84,7 @@ def decode_with_rows(body: bytes, cluster: str, base: BaseName, number: int) -> 
 
 
 def records_in(name: str, frames: list[bytes]) -> tuple[Records, list[LastRow]]:
-    """What the frames of an object of a base hold, or those of a pack. Raises ArchiveDamaged."""
+    """Decode the frames of a checkpoint object or a pack. Raises ArchiveDamaged."""
     try:
         return _decode_records(frames[0]), _decode_rows(frames[1]) if len(frames) > 1 else []
     except (msgspec.DecodeError, IndexError) as error:
@@ -86,32 +92,33 @@ def records_in(name: str, frames: list[bytes]) -> tuple[Records, list[LastRow]]:
 
 
 def encode_end(cluster: str, semantics: int, base: BaseName, end: BaseEnd, files: Sequence[bytes] = ()) -> bytes:
-    """The bytes of the object `base.end`. files: hashes of the large files that its documents name."""
+    """Encode the object `base.end`. `files` has the hashes of the large files that the base's documents reference."""
     frames = [b"".join(files)] if files else []
     return seal(cluster, semantics, (base.folder, end), frames, version=FORMAT if end.lines else FORMAT_MIN)
 
 
 def decode_end(body: bytes, cluster: str, base: BaseName) -> BaseEnd:
-    """Raises ArchiveDamaged."""
+    """Decode the `end` object of a base. Raises ArchiveDamaged."""
     (folder, end), _ = unseal(base.end, body, cluster, tuple[str, BaseEnd])
     check_place(base.end, folder, base.folder)
     return end
 
 
 def decode_files(body: bytes, cluster: str, base: BaseName) -> set[str]:
-    """The hashes of the large files that the documents of a base name, from its end. Raises ArchiveDamaged."""
+    """Return the hashes of the referenced large files from the `end` object of a base. Raises ArchiveDamaged."""
     _, frames = unseal(base.end, body, cluster, tuple[str, BaseEnd])
     joined = b"".join(frames)
     return {joined[at : at + FILE_HASH_BYTES].hex() for at in range(0, len(joined), FILE_HASH_BYTES)}
 
 
 def encode_code(cluster: str, bundle: bytes) -> bytes:
-    """The bytes of a `code_name` object. Every node may write it, and each must write the same. So it is not compressed:
-    another release could do that otherwise.
+    """Encode a bundle for the object `code_name`.
+
+    It is not compressed, because every node must write the same bytes and another release might compress differently.
     """
     return seal(cluster, 0, bundle, [])
 
 
 def decode_code(body: bytes, cluster: str, code_hash: bytes) -> bytes:
-    """Raises ArchiveDamaged. The caller checks the hash, as for bundles of other nodes."""
+    """Decode a bundle. Raises ArchiveDamaged. The caller must verify the hash, as for a bundle from a peer."""
     return unseal(code_name(code_hash), body, cluster, bytes)[0]

@@ -1,7 +1,7 @@
-"""Notes of what was erased, so that no restore brings it back, whatever moment it restores.
+"""The format of erasure markers, which keep an erased document out of restores to any point in time.
 
-A note stays when everything else that had the document is outdated. So it does not have its name, but a hash, which only
-whoever knows the name can look for. The key of the hash is the id of the cluster.
+A marker outlives every other object that contained the document. It therefore stores only a hash of the document's name, keyed
+with the cluster id, which a reader can match only if it already knows the name.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _NAME = re.compile(r"erased/(\d{5,})-(\d{4,})-(\d{12,})-(\d{3,})")
 
 
 class ErasedName(NamedTuple):
-    """The command that erased a document: its offset in an entry of a line (`cluster.archive.logs`) of a shard."""
+    """The name of an erasure marker. It identifies the erasing command by shard, timeline (`line`), entry and offset."""
 
     shard: ShardId
     line: int
@@ -31,21 +31,21 @@ class ErasedName(NamedTuple):
 
 
 def parse_erased_name(name: str) -> ErasedName | None:
-    """None if no node gave this name."""
+    """Parse the name of an erasure marker, or return None if it is not valid."""
     found = _NAME.fullmatch(name)
     return None if found is None else ErasedName(ShardId(int(found[1])), int(found[2]), LogIndex(int(found[3])), int(found[4]))
 
 
 def hash_of(cluster: str, document: DocumentId) -> bytes:
-    """What a note has of a document."""
+    """Return the keyed hash that identifies a document in the archive."""
     return blake2b(str(document).encode(), key=cluster.encode(), digest_size=HASH_BYTES).digest()
 
 
 def encode_erased(cluster: str, document: DocumentId) -> bytes:
-    """The bytes of a note. Every node makes the same."""
+    """Encode an erasure marker. Every node produces the same bytes."""
     return seal(cluster, 0, hash_of(cluster, document), [])
 
 
 def decode_erased(name: str, body: bytes, cluster: str) -> bytes:
-    """The hash in a note. Raises ArchiveDamaged, which names the object."""
+    """Return the document hash in a marker. Raises ArchiveDamaged."""
     return unseal(name, body, cluster, bytes)[0]

@@ -1,10 +1,10 @@
-"""Large files, whose bytes are beside the documents that name them.
+"""The archive format of large files, which are stored separately from the documents that reference them.
 
-A file is in pieces of 32 MiB, so most files are one object. A piece has parts, as the disks of nodes have them. They are not
-compressed: photos and films are already, and every node must write the same bytes.
+A file is divided into pieces of 32 MiB, so most files are one object. A piece consists of the same chunks as on the nodes'
+disks. They are not compressed, because photos and videos already are, and because every node must write the same bytes.
 
-The day in a name is that on which the piece was stored. A file that is named again after nobody needed it for long gets new
-objects. So no node relies on old ones that are just being deleted.
+A piece's name includes the day on which it was stored. A file that is referenced again after a long time gets new objects, so
+no node relies on old ones that retention may be deleting.
 """
 
 from __future__ import annotations
@@ -19,7 +19,12 @@ _NAME: Final = re.compile(r"file/([0-9a-f]{64})/(\d{3,})-(\d{4}-\d\d-\d\d)")
 
 
 class FileName(NamedTuple):
-    """A piece of a file. hash: SHA-256 of the whole, in hexadecimal. number: from 0 on. day: in UTC."""
+    """The object name of one piece of a large file.
+
+    hash: the SHA-256 of the whole file, in hexadecimal.
+    number: the position of the piece, starting at 0.
+    day: the UTC date on which it was stored.
+    """
 
     hash: str
     number: int
@@ -30,30 +35,34 @@ class FileName(NamedTuple):
 
 
 def piece_prefix(hash: str, number: int) -> str:
-    """What the names of all objects with this piece begin with. They have the same parts."""
+    """Return the name prefix of all copies of a piece. They have identical content."""
     return f"{FILES}{hash}/{number:03d}-"
 
 
 def parse_file_name(name: str) -> FileName | None:
-    """None if no node gave this name."""
+    """Parse the name of a piece, or return None if it is not valid."""
     found = _NAME.fullmatch(name)
     return None if found is None else FileName(found[1], int(found[2]), found[3])
 
 
 class Piece(NamedTuple):
-    """size: of the whole file."""
+    """The content of one archived piece of a large file.
+
+    size: the size of the whole file.
+    parts: the chunks of this piece.
+    """
 
     size: int
     parts: list[bytes]
 
 
 def encode_piece(cluster: str, hash: str, number: int, piece: Piece) -> bytes:
-    """The bytes of a piece."""
+    """Encode a piece."""
     return seal(cluster, 0, (hash, number, piece.size), piece.parts, compressed=False)
 
 
 def decode_piece(name: str, body: bytes, cluster: str, hash: str, number: int) -> Piece:
-    """Raises ArchiveDamaged, which names the object. Whoever has all pieces checks the hash."""
+    """Decode a piece. Raises ArchiveDamaged. The caller must verify the file's hash once it has all pieces."""
     (*place, size), parts = unseal(name, body, cluster, tuple[str, int, int], compressed=False)
     check_place(name, place, [hash, number])
     return Piece(size, parts)

@@ -1,6 +1,6 @@
-"""Hints for retention: what it must know of the log, which is too large for it to read. A restore needs none of them.
+"""Retention hints: facts from the log, which is too large for retention to read. A restore needs no hints.
 
-A hint says everything in its name, so every node writes the same bytes.
+All of a hint's information is in its name, so every node writes the same bytes.
 """
 
 from __future__ import annotations
@@ -19,7 +19,11 @@ _NAMED: Final = re.compile(r"hint/named-([0-9a-f]{64})-(\d{4}-\d\d-\d\d)")
 
 
 class Abandoned(NamedTuple):
-    """The entry `until`, in this line, is an unsafe isolation of a command in the entry `first` (docs/internals/halts.md)."""
+    """A retention hint that records an unsafe isolation (docs/internals/halts.md).
+
+    first: the entry that contains the isolated command.
+    line, until: the timeline and index of the isolating entry.
+    """
 
     shard: ShardId
     line: int
@@ -35,7 +39,7 @@ class Abandoned(NamedTuple):
 
 
 class NamedAgain(NamedTuple):
-    """On this day, a command named a large file that the archive already had."""
+    """A retention hint that, on `day`, a command referenced a large file that was already archived."""
 
     hash: str
     day: str
@@ -48,7 +52,7 @@ Hint = Abandoned | NamedAgain
 
 
 def parse_hint(name: str) -> Hint | None:
-    """None if no node gave this name."""
+    """Parse the name of a hint, or return None if it is not valid."""
     if found := _ABANDONED.fullmatch(name):
         return Abandoned(ShardId(int(found[1])), int(found[2]), LogIndex(int(found[3])), LogIndex(int(found[4])))
     if found := _NAMED.fullmatch(name):
@@ -57,5 +61,5 @@ def parse_hint(name: str) -> Hint | None:
 
 
 def upload_of(cluster: str, hint: Hint) -> Upload:
-    """The object with a hint."""
+    """Return the upload that stores a hint."""
     return Upload(str(hint), partial(seal, cluster, 0, None, []))

@@ -1,13 +1,11 @@
-"""Old commands of documents, which nodes delete from their disks.
+"""The format of history objects, which hold the old commands that nodes delete from their disks.
 
-An object has some rows of the history of one document, all of one epoch. Each node stores what it deletes, so objects of
-several nodes overlap, and are equal there.
+An object holds history rows of one document and one epoch. Each node archives the rows that it deletes, so objects of different
+nodes overlap, and are equal where they do. The names show which objects are adjacent, so a reader finds the start of a history
+without reading the objects. As in erasure markers, a document is identified by a hash of its name.
 
-The names say which objects follow each other. So whoever reads a history finds the beginning without reading what is between.
-
-Invariant: nothing joins what a document had before an erasure with what came later. The last command before it was still on the
-disks, and is stored nowhere.
-As in notes of erasures, documents are there by a hash of their name.
+Invariant: a document's commands from before an erasure never connect to later ones. The last command before the erasure was
+still on disk, and is never archived.
 """
 
 from __future__ import annotations
@@ -24,9 +22,9 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId, NodeId
 
 Place = tuple[int, int]
-"""Epoch and index of a command."""
+"""The epoch and index of a command."""
 Rows = list[tuple[int, int, bytes]]
-"""(first index, count, body) of each row, as `cluster.storage.history` has them."""
+"""(first index, count, body) of each row, as stored by `cluster.storage.history`."""
 
 _PLACE = r"(\d+)\.(\d+)"
 _NAME = re.compile(
@@ -38,10 +36,13 @@ _decode = msgspec.msgpack.Decoder(Rows).decode
 
 
 class HistoryName(NamedTuple):
-    """An object with old commands.
+    """The name of an archived object that holds old commands of one document.
 
-    document: the hash of its name. start: the first command. until: what follows the last one. day: of the last command. node,
-    boot, number: who wrote it, and how many it had written since it started.
+    document: the hash of the document's name.
+    start: the position of the first command.
+    until: the position after the last command.
+    day: the date of the last command.
+    node, boot, number: the writing node, its boot count, and the object's sequence number within that boot.
     """
 
     document: bytes
@@ -58,7 +59,7 @@ class HistoryName(NamedTuple):
 
 
 def parse_history_name(name: str) -> HistoryName | None:
-    """None if no node gave this name."""
+    """Parse the name of a history object, or return None if it is not valid."""
     found = _NAME.fullmatch(name)
     if found is None:
         return None
@@ -68,17 +69,17 @@ def parse_history_name(name: str) -> HistoryName | None:
 
 
 def history_folder(cluster: str, document: DocumentId) -> str:
-    """What the names of all objects with commands of a document begin with."""
+    """Return the name prefix of all history objects of a document."""
     return f"{HISTORY}{hash_of(cluster, document).hex()}/"
 
 
 def encode_history(cluster: str, semantics: int, name: str, rows: Rows) -> bytes:
-    """The bytes of the object `name`."""
+    """Encode the history object `name`."""
     return seal(cluster, semantics, name, [_encode(rows)])
 
 
 def decode_history(name: str, body: bytes, cluster: str) -> Rows:
-    """Raises ArchiveDamaged, which names the object."""
+    """Decode a history object. Raises ArchiveDamaged."""
     place, frames = unseal(name, body, cluster, str)
     check_place(name, place, name)
     try:

@@ -1,7 +1,6 @@
-"""The id of an archive: random bytes that the first node to find none stores.
+"""The archive id: random bytes, stored by the first node that finds none.
 
-Nodes remember what they have archived. The id tells them whether the store still is that archive, or is another bucket, or was
-emptied.
+Nodes remember what they have archived. The id lets them detect that the store is now a different bucket or has been emptied.
 """
 
 from __future__ import annotations
@@ -17,18 +16,18 @@ ID_BYTES: Final = 16
 
 
 def encode_identity(cluster: str, archive_id: bytes) -> bytes:
-    """The bytes of the object `IDENTITY`."""
+    """Encode the object `IDENTITY`."""
     return seal(cluster, 0, archive_id, [])
 
 
 def located(archive_id: bytes, address: str) -> bytes:
-    """The id by which nodes know the archive at an address. A copy has the same object, and may lack any of the others."""
+    """Combine the stored id with the store's address. A copy of an archive has the same stored id, but may be incomplete."""
     return blake2b(archive_id + address.encode(), digest_size=ID_BYTES).digest()
 
 
 def decode_identity(cluster: str, body: bytes) -> bytes:
-    """The id in that object. Raises ArchiveDamaged."""
+    """Return the id in the object `IDENTITY`. Raises ArchiveDamaged."""
     archive_id, _ = unseal(IDENTITY, body, cluster, bytes)
     if len(archive_id) != ID_BYTES:
-        raise ArchiveDamaged(f"{IDENTITY} is not the id of an archive", object=IDENTITY)
+        raise ArchiveDamaged(f"{IDENTITY} does not contain a valid archive id", object=IDENTITY)
     return archive_id

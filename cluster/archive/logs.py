@@ -1,12 +1,12 @@
-"""Objects with log entries. One object has parts of many shards: everything that a node shipped at one time.
+"""The format of log objects. One object holds everything that a node shipped at one time, with a part for each shard.
 
-After a recovery without a majority, the same indexes can hold other entries. So each **line** of a shard
-(`cluster.raft.lineage`) has its own entries and its own bases.
+After a quorum recovery or a restore, an index can hold a different entry than before. Each of them therefore begins a new
+**timeline** (`cluster.raft.lineage`; `line` in identifiers), which has its own entries and bases.
 
-Parts may overlap, because a new leader does not know exactly how far the last one got. Then their entries are equal.
+Parts may overlap, because a new leader does not know exactly how much its predecessor shipped. Overlapping entries are equal.
 
-A part without entries says that the archive has those up to `last`. Leaders tell this of all their shards now and then. So
-whoever reads back a day or two knows what there is to be found of each shard, however long it has been idle.
+An empty part is a progress marker: it reports that the entries up to `last` are archived. Leaders write one for each shard
+periodically, so reading the last day or two reveals the end of every shard's log, however long the shard has been idle.
 """
 
 from __future__ import annotations
@@ -25,11 +25,12 @@ _decode_runs = msgspec.msgpack.Decoder(list[Run]).decode
 
 
 class LogPart(Struct, frozen=True, array_like=True):
-    """Entries first..last of a shard, all committed. Configurations are left out: their payloads are empty, as those of a new
-    leader's own entries.
+    """The header for one shard's committed entries, `first` to `last`, in a log object.
 
-    recovered, lines: the shard's lineage, as in its configuration. Documents change their epochs at its forks, so a replay must
-    know them.
+    Configuration entries are archived with an empty payload, like a new leader's no-op entry.
+
+    recovered, lines: the shard's lineage, as in its Raft configuration. Replay needs it because documents change epoch at each
+    fork.
     """
 
     shard: ShardId
@@ -40,12 +41,12 @@ class LogPart(Struct, frozen=True, array_like=True):
 
     @property
     def lineage(self) -> Lineage:
-        """The history that this belongs to."""
+        """The lineage of the history to which the entries belong."""
         return Lineage(self.recovered, self.lines)
 
     @property
     def line(self) -> int:
-        """Which line of the shard this belongs to."""
+        """The timeline to which the entries belong."""
         return self.lineage.line
 
 
@@ -53,19 +54,19 @@ Piece = tuple[LogPart, list[Run]]
 
 
 def part_of(shard: ShardId, lineage: Lineage, first: LogIndex, last: LogIndex) -> LogPart:
-    """The part with these entries of a history."""
+    """Build the header for a range of entries."""
     return LogPart(shard, lineage.forks, first, last, lineage.lines)
 
 
 def encode_log(cluster: str, semantics: int, pieces: list[Piece]) -> bytes:
-    """The bytes of an object with log entries. Each part has a frame of its own."""
+    """Encode a log object, with one frame for each part."""
     parts = [part for part, _ in pieces]
     version = FORMAT if any(part.lines for part in parts) else FORMAT_MIN
     return seal(cluster, semantics, parts, [_encode_runs(runs) for _, runs in pieces], version=version)
 
 
 def decode_log(name: str, body: bytes, cluster: str) -> list[Piece]:
-    """Raises ArchiveDamaged, which names the object, unless each part has exactly the entries that it says."""
+    """Decode a log object. Raises ArchiveDamaged unless each part has exactly the entries that its header declares."""
     parts, frames = unseal(name, body, cluster, list[LogPart])
     pieces = []
     for part, frame in zip(parts, frames, strict=True):
@@ -79,11 +80,13 @@ def decode_log(name: str, body: bytes, cluster: str) -> list[Piece]:
                 raise ArchiveDamaged(f"{name}, shard {part.shard}: entry {after + 1} is missing", object=name)
             after = run.last_index
         if after != part.last:
-            raise ArchiveDamaged(f"{name}, shard {part.shard}: it ends at entry {after}, not {part.last}", object=name)
+            raise ArchiveDamaged(
+                f"{name}, shard {part.shard}: the log ends at entry {after} instead of {part.last}", object=name
+            )
         pieces.append((part, runs))
     return pieces
 
 
 def decode_parts(name: str, start: bytes, cluster: str) -> list[LogPart]:
-    """The parts of an object of which only the first bytes were read. Raises ArchiveDamaged, also if these are too few."""
+    """Decode the part headers from the first bytes of a log object. Raises ArchiveDamaged if they are corrupt or too few."""
     return index_of(name, start, cluster, list[LogPart])

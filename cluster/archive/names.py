@@ -1,22 +1,24 @@
-"""The names of the objects in an archive, below the folder of their cluster.
+"""The names of the objects in an archive, relative to the cluster's prefix.
 
-    log/DAY/NODE-BOOT-NUMBER           committed entries that a node shipped as leader (`cluster.archive.logs`)
-    base/SHARD-LINE/POINT-WRITER/N     records of a shard that contain all entries up to POINT (`cluster.archive.bases`)
-    base/SHARD-LINE/POINT-WRITER/end   stored last: without it there is no base. WRITER is NODE-BOOT-NUMBER
-    code/HASH                          a bundle of deployed code
-    cold/DAY/NODE-BOOT-NUMBER-DIGEST   records of documents that nobody uses (`cluster.archive.packs`)
-    nodes/NODE                         the id of the node's data directory, stored before anything else of it
-    nodes/_archive                     the id of the archive (`cluster.archive.identity`)
+    log/DAY/NODE-BOOT-NUMBER                  committed entries that a node shipped as leader (`cluster.archive.logs`)
+    base/SHARD-TIMELINE/POINT-WRITER/N        a shard's checkpoints, complete up to index POINT (`cluster.archive.bases`)
+    base/SHARD-TIMELINE/POINT-WRITER/end      the manifest, stored last. A base without it is ignored
+    code/HASH                                 a deployed bundle
+    cold/DAY/NODE-BOOT-NUMBER-DIGEST          checkpoints of cold documents (`cluster.archive.packs`)
+    nodes/NODE                                the id of the node's data directory, stored before its other objects
+    nodes/_archive                            the archive id (`cluster.archive.identity`)
     history/DOCUMENT/START-UNTIL-DAY-WRITER   commands that nodes have deleted from their disks (`cluster.archive.history`)
-    file/HASH/PIECE-DAY                a large file that documents name (`cluster.archive.files`)
-    erased/SHARD-LINE-ENTRY-OFFSET     notes that this command erased a document (`cluster.archive.erased`)
-    hint/KIND-...                      what retention must know of the log (`cluster.archive.hints`)
-    restores/N                         notes that the cluster was restored for the Nth time
-    key                                is encrypted if the archive is: who cannot read it has another key, and writes nothing
+    file/HASH/PIECE-DAY                       a piece of a large file (`cluster.archive.files`)
+    erased/SHARD-TIMELINE-ENTRY-OFFSET        a marker that this command erased a document (`cluster.archive.erased`)
+    hint/KIND-...                             a fact from the log that retention needs (`cluster.archive.hints`)
+    restores/N                                a marker that the cluster was restored for the Nth time
+    key                                       a key check. A node that cannot read it has the wrong key and writes nothing
 
-Invariant: no name is written again with other bytes. A node has the names of its logs, bases and packs for itself, because the
-number of its boot is durable before it sends anything. Every node may write a bundle or a file: the
-name has the hash of the content. Of the ids that nodes offer for the archive, the store takes the first.
+WRITER stands for NODE-BOOT-NUMBER.
+
+Invariant: a name is never rewritten with different bytes. The names of a node's log objects, bases and packs are unique to it,
+because its boot count is durable before it uploads anything. Any node may write a bundle or a file, because those names contain
+the content hash. If nodes race to create the archive id, the first write wins.
 """
 
 from __future__ import annotations
@@ -35,7 +37,9 @@ HISTORY = "history/"
 FILES = "file/"
 NODES = "nodes/"
 IDENTITY = f"{NODES}_archive"
-"""No node can have this name. Older releases accept any object in that folder, and would report one elsewhere as foreign."""
+"""Not a valid node name. It is under `nodes/` because older releases accept any object there, but report unknown ones
+elsewhere.
+"""
 RESTORES = "restores/"
 ERASED = "erased/"
 HINTS = "hint/"
@@ -47,7 +51,12 @@ _BASE = re.compile(r"base/(\d{5,})-(\d{4,})/(\d{12,})-([^/]+)-(\d{8,})-(\d{6,})/
 
 
 class LogName(NamedTuple):
-    """day: in UTC, by the clocks of its shards' voters. boot: how often the node had started. number: rises by one."""
+    """The parsed name of a log object.
+
+    day: the UTC date, according to the clocks of the shards' voters.
+    boot: the node's boot count.
+    number: a consecutive sequence number within that boot.
+    """
 
     day: str
     node: NodeId
@@ -56,24 +65,28 @@ class LogName(NamedTuple):
 
 
 def day_of(at_ms: float) -> str:
-    """The day in which a moment is, as names have it."""
+    """Return the UTC date of a timestamp, formatted as in object names."""
     return datetime.fromtimestamp(at_ms / 1000, UTC).date().isoformat()
 
 
 def log_name(at_ms: int, node: NodeId, boot: int, number: int) -> str:
-    """The name of an object with log entries. at_ms: the present time, Unix milliseconds."""
+    """Return the name of a log object. `at_ms` is the current time in Unix milliseconds."""
     return f"{LOGS}{day_of(at_ms)}/{node}-{boot:08d}-{number:010d}"
 
 
 def parse_log_name(name: str) -> LogName | None:
-    """None if no node of Moot gave this name."""
+    """Parse the name of a log object, or return None if it is not valid."""
     found = _LOG.fullmatch(name)
     return None if found is None else LogName(found[1], NodeId(found[2]), int(found[3]), int(found[4]))
 
 
 class BaseName(NamedTuple):
-    """line: see `cluster.archive.logs`. point: the records contain all entries up to it. node, boot: who wrote the base.
-    number: rises by one with each base that the node begins.
+    """The parsed name of a base.
+
+    line: the timeline (`cluster.archive.logs`).
+    point: the index up to which every checkpoint is complete.
+    node, boot: the writing node and its boot count.
+    number: a sequence number that increases with each base that the node starts.
     """
 
     shard: ShardId
@@ -85,12 +98,12 @@ class BaseName(NamedTuple):
 
     @property
     def folder(self) -> str:
-        """What the names of all its objects begin with."""
+        """The name prefix of all objects of the base."""
         writer = f"{self.node}-{self.boot:08d}-{self.number:06d}"
         return f"{BASES}{self.shard:05d}-{self.line:04d}/{self.point:012d}-{writer}/"
 
     def records(self, number: int) -> str:
-        """The object with the next records. The first is number 0."""
+        """Return the name of a checkpoint object. Numbers start at 0."""
         return f"{self.folder}{number:06d}"
 
     @property
@@ -99,7 +112,7 @@ class BaseName(NamedTuple):
 
 
 def parse_base_name(name: str) -> BaseName | None:
-    """The base that an object belongs to. None if it belongs to none."""
+    """Return the base to which an object belongs, or None if it belongs to none."""
     found = _BASE.match(name)
     if found is None:
         return None
@@ -108,31 +121,31 @@ def parse_base_name(name: str) -> BaseName | None:
 
 
 def pack_name(at_ms: int, node: NodeId, boot: int, number: int, digest: str) -> str:
-    """The name of a pack. digest: of its content, because another history of the cluster can repeat all other parts."""
+    """Return the name of a pack. It includes the content digest, because a diverged history can repeat all other fields."""
     return f"{PACKS}{day_of(at_ms)}/{node}-{boot:08d}-{number:010d}-{digest}"
 
 
 def digest_in(pack: str) -> str | None:
-    """The digest in the name of a pack. None for the names that releases before 0.4 gave."""
+    """Return the digest in a pack's name, or None for a name from a release before 0.4."""
     found = _PACK.fullmatch(pack)
     return None if found is None else found[1]
 
 
 def is_pack_name(name: str) -> bool:
-    """Whether a node of Moot may have given this name to a pack."""
+    """Whether `name` is a valid name for a pack."""
     return _PACK.fullmatch(name) is not None
 
 
 def node_name(node: NodeId) -> str:
-    """The name of what says whose objects those of a node are."""
+    """Return the name of the object that records a node's data directory id."""
     return f"{NODES}{node}"
 
 
 def code_name(code_hash: bytes) -> str:
-    """The name of a bundle of code."""
+    """Return the object name of a bundle."""
     return f"{CODE}{code_hash.hex()}"
 
 
 def restore_name(number: int) -> str:
-    """The name of the note about a restore. The first is number 1."""
+    """Return the name of the marker for a restore. Numbers start at 1."""
     return f"{RESTORES}{number:06d}"

@@ -1,11 +1,12 @@
-"""The form of every object in an archive:
+"""The envelope that every archived object shares, and the interfaces to an object store.
 
     MOOT format:u8 size:u32 header frame... digest:32
 
-The header says which cluster wrote the object and what is in its frames. Frames are compressed one by one. The digest covers
-everything before it, so a damaged, shortened or foreign object is found before anything of it is used.
+The header identifies the writing cluster and describes the frames. Each frame is compressed separately. The digest covers
+everything before it, so a corrupt, truncated or foreign object is detected before any of it is used.
 
-The frames of an encrypted object are pieces of another one (`cluster.security.archive_keys`). Whoever reads a store gets that.
+The frames of an encrypted object are the encrypted chunks of an inner object (`cluster.security.archive_keys`). The store
+client decrypts them, so readers see only the inner object.
 """
 
 from __future__ import annotations
@@ -23,12 +24,14 @@ from cluster.errors import ArchiveDamaged
 MAGIC: Final = b"MOOT"
 FORMAT: Final = 2
 FORMAT_MIN: Final = 1
-"""Every object has the oldest format that can express it. So older releases read all that they would understand, and objects
-that several nodes write have the same bytes in every release. Format 2 adds line numbers to log objects and ends of bases."""
+"""Each object is written in the oldest format that can express it. Older releases can then read every object that they would
+understand, and objects with several writers have the same bytes in every release. Format 2 adds timeline numbers to log objects
+and to the `end` objects of bases.
+"""
 FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
-"""What a frame has at most when it is decompressed: a few times the largest entry."""
+"""The maximum decompressed size of a frame: a few times the largest entry."""
 LEVEL: Final = 1
-"""Of zstandard. Logs become a twelfth of their size; higher levels gain little for much more CPU time."""
+"""The zstandard level. Logs shrink to a twelfth of their size, and higher levels gain little for much more CPU time."""
 
 _START = struct.Struct(">4sBI")
 _BEGINNING = MAGIC + bytes([FORMAT_MIN])
@@ -39,9 +42,13 @@ Index = TypeVar("Index")
 
 
 class Header(msgspec.Struct, frozen=True, array_like=True):
-    """cluster: the id of the cluster. semantics: the newest rules of apply that the content needs. key: the id of the key that
-    the object is encrypted with; empty if it is not. sizes: of the frames. index: what they contain, as their writer says. An
-    encrypted object has neither cluster nor semantics, and its wrapped key as index.
+    """The header of an archived object.
+
+    cluster: the id of the cluster; empty in an encrypted object.
+    semantics: the version of the log semantics that the content requires; unset in an encrypted object.
+    key: the id of the encryption key; empty if the object is not encrypted.
+    sizes: the size of each frame.
+    index: the writer's description of the frames, or the wrapped key in an encrypted object.
     """
 
     cluster: str
@@ -52,40 +59,46 @@ class Header(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ObjectGone(ArchiveDamaged):
-    """There is no such object. If it was listed, it was outdated, and a node has deleted it since then."""
+    """The object does not exist in the archive. If it was listed earlier, retention has deleted it since."""
 
 
 class Objects(Protocol):
-    """An archive that is read: the folder of one cluster in a store."""
+    """Read access to one cluster's objects in an object store."""
 
     def names(self, prefix: str) -> Iterable[str]:
-        """The names of all objects that begin with this, sorted."""
+        """Return the sorted names of all objects with this prefix."""
 
     def read(self, name: str) -> bytes:
-        """Raises ObjectGone if there is none of this name, Unavailable if the store does not answer."""
+        """Return an object's bytes. Raises ObjectGone if it does not exist, and Unavailable if the store does not respond."""
 
 
 class Store(Objects, Protocol):
-    """An archive that a node writes to."""
+    """A node's read access to its archive, which adds existence checks and directory listings to `Objects`."""
 
     def has(self, name: str) -> bool:
         """Whether an object exists, without reading all of it. Raises Unavailable."""
 
     def folders(self, folder: str) -> list[str]:
-        """The names of the folders in a folder, sorted. All of them end with a slash. Raises Unavailable."""
+        """Return the sorted names of a directory's subdirectories, each ending with a slash. Raises Unavailable."""
 
 
 class Upload(NamedTuple):
-    """An object that is to be stored. encode: makes its bytes, which takes a while, so it may run in a thread."""
+    """A request to store an object in the archive.
+
+    encode: produces the object's bytes. It is slow, so it may run in a thread.
+    """
 
     name: str
     encode: Callable[[], bytes]
 
 
 class Download(NamedTuple):
-    """An object that is wanted. name: if it ends with a hyphen, the last object is meant whose name begins so. decode: makes of
-    the object's bytes what is wanted of it. It may run in a thread, and raise ArchiveDamaged. cluster: whose archive has it;
-    None for that of the node's own cluster. reader: see `query`.
+    """A request to read from the archive.
+
+    name: the object's name. A name that ends with a hyphen is a prefix, and selects the last matching object.
+    decode: converts the object's bytes into the result. It may run in a thread, and may raise ArchiveDamaged.
+    cluster: the cluster whose archive to read, or None for the node's own.
+    reader: see `query`.
     """
 
     name: str
@@ -95,21 +108,21 @@ class Download(NamedTuple):
 
     @classmethod
     def listing(cls, folder: str) -> Download:
-        """Wants the sorted names of the objects in a folder, whose name ends with a slash."""
+        """Request the sorted names of the objects under a prefix that ends with a slash."""
         return cls(folder, bytes)
 
     @classmethod
     def presence(cls, name: str) -> Download:
-        """Wants to know only whether an object exists."""
+        """Request only whether an object exists."""
         return cls(f"{name}?", bytes)
 
     @classmethod
     def query(cls, name: str, reader: Callable[[Store], object]) -> Download:
-        """Wants the result of a function that reads several objects. name: only identifies the request."""
+        """Request the result of a function that reads several objects. `name` only identifies the request."""
         return cls(name, bytes, reader=reader)
 
     def read(self, objects: Store) -> object:
-        """What is wanted, out of this archive. Raises what `Objects.read` and `decode` raise."""
+        """Execute the request against a store. Propagates the errors of `Objects.read` and `decode`."""
         if self.reader is not None:
             return self.reader(objects)
         name = self.name
@@ -125,7 +138,7 @@ class Download(NamedTuple):
 def seal(
     cluster: str, semantics: int, index: object, frames: list[bytes], *, compressed: bool = True, version: int = FORMAT_MIN
 ) -> bytes:
-    """The bytes of an object. compressed: whether the frames are; who reads it must know that."""
+    """Encode an object. The object does not record whether its frames are `compressed`, so the reader must know."""
     if compressed:
         compress = zstd.compressor(LEVEL)
         frames = [compress(frame) for frame in frames]
@@ -133,7 +146,7 @@ def seal(
 
 
 def unseal(name: str, body: bytes, cluster: str, index: type[Index], *, compressed: bool = True) -> tuple[Index, list[bytes]]:
-    """What `seal` was given. Raises ArchiveDamaged, which names the object, unless this cluster wrote exactly these bytes."""
+    """Return the index and frames that were passed to `seal`. Raises ArchiveDamaged unless this cluster wrote these bytes."""
     check_digest(name, body)
     try:
         header, at = _checked_header(name, body, cluster)
@@ -148,9 +161,10 @@ def unseal(name: str, body: bytes, cluster: str, index: type[Index], *, compress
 
 
 def index_of(name: str, start: bytes, cluster: str, index: type[Index]) -> Index:
-    """The index that `seal` was given, from the first bytes of an object. Raises ArchiveDamaged, also if these are too few.
+    """Decode the index from the first bytes of an object. Raises ArchiveDamaged if they are corrupt or too few.
 
-    The digest is not checked. That does for finding out whether anybody needs the object: a damaged one is of no use.
+    The digest is not checked. That suffices to decide whether the object is still needed, because a corrupt one is useless
+    anyway.
     """
     try:
         header, _ = _checked_header(name, start, cluster)
@@ -160,31 +174,31 @@ def index_of(name: str, start: bytes, cluster: str, index: type[Index]) -> Index
 
 
 def check_place(name: str, place: object, expected: object) -> None:
-    """Raises ArchiveDamaged for an object that was copied to another name: it is not the one that belongs there."""
+    """Raise ArchiveDamaged if an object's content belongs under a different name."""
     if place != expected:
         raise ArchiveDamaged(f"{name} has the content of another object", object=name)
 
 
 def semantics_of(body: bytes) -> int:
-    """The newest rules of apply that the content of an object needs. `unseal` has taken it."""
+    """Return the version of the log semantics that an object requires. The object must already have passed `unseal`."""
     return _header(body).semantics
 
 
 def assemble(header: Header, frames: list[bytes], version: int = FORMAT_MIN) -> bytes:
-    """The bytes of an object with these frames."""
+    """Concatenate a header, frames and their digest into an object."""
     encoded = _encode(header)
     body = b"".join([_START.pack(MAGIC, version, len(encoded)), encoded, *frames])
     return body + _digest(body)
 
 
 def check_digest(name: str, body: bytes) -> None:
-    """Raises ArchiveDamaged unless an object is as it was written."""
+    """Raise ArchiveDamaged unless an object matches its digest."""
     if len(body) < _START.size + _DIGEST_BYTES or body[-_DIGEST_BYTES:] != _digest(memoryview(body)[:-_DIGEST_BYTES]):
-        raise ArchiveDamaged(f"{name} is damaged: its digest does not fit", object=name)
+        raise ArchiveDamaged(f"{name} is damaged: digest mismatch", object=name)
 
 
 def encrypted_header(start: bytes) -> tuple[Header, int] | None:
-    """The header of an encrypted object, and where the frames begin. None if these are not the first bytes of one."""
+    """Return an encrypted object's header and the offset of its frames, or None if `start` does not begin such an object."""
     if not start.startswith(_BEGINNING):
         return None
     try:
@@ -195,15 +209,15 @@ def encrypted_header(start: bytes) -> tuple[Header, int] | None:
 
 
 def _checked_header(name: str, body: bytes, cluster: str) -> tuple[Header, int]:
-    """The header, and where the frames begin. Raises ArchiveDamaged if this release cannot read the object."""
+    """Return the header and the offset of the frames. Raises ArchiveDamaged if this release cannot read the object."""
     magic, version, size = _START.unpack_from(body)
     if magic != MAGIC:
-        raise ArchiveDamaged(f"{name} is no object of a Moot archive", object=name)
+        raise ArchiveDamaged(f"{name} is not a Moot archive object", object=name)
     if not FORMAT_MIN <= version <= FORMAT:
         raise ArchiveDamaged(f"{name} has format {version}; this release reads {FORMAT_MIN} to {FORMAT}", object=name)
     header = _header(body)
     if header.cluster != cluster:
-        raise ArchiveDamaged(f"{name} is of cluster {header.cluster}, not of {cluster}", object=name)
+        raise ArchiveDamaged(f"{name} belongs to cluster {header.cluster}, not {cluster}", object=name)
     return header, _START.size + size
 
 

@@ -1,10 +1,10 @@
-"""Packs: records of documents that nobody uses, and that no disk of the cluster has any more, with the last rows of their
-histories.
+"""The format of packs, which hold the checkpoints and last history rows of cold documents. No node has a copy on disk.
 
-A pack is read as a whole, also for one document. So it is small, and its records are compressed together: alone they would take
-three times the room.
+A pack is always read whole, even for one document, so it is small. Its checkpoints are compressed together, because separately
+they would take three times the space.
 
-Invariant: a pack is decoded only if it has the digest in its name. So a stub that names a pack names its content.
+Invariant: a pack is decoded only if it matches the digest in its name. A stub that names a pack therefore identifies its
+content.
 """
 
 from __future__ import annotations
@@ -23,24 +23,27 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class Pack(NamedTuple):
-    """What is in a pack. rows: of most of the records; of none in the first packs."""
+    """The content of a pack: the checkpoints of several cold documents.
+
+    rows: the last history row of most of the documents. Packs from early releases have none.
+    """
 
     records: Records
     rows: list[LastRow]
 
     @property
     def digest(self) -> str:
-        """The digest for its name."""
+        """The content digest that is part of the pack's name."""
         return _digest(map(_encode, self))
 
 
 def encode_pack(cluster: str, semantics: int, name: str, pack: Pack) -> bytes:
-    """The bytes of the pack `name`."""
+    """Encode the pack `name`."""
     return seal(cluster, semantics, name, list(map(_encode, pack)))
 
 
 def decode_pack(name: str, body: bytes, cluster: str) -> Pack:
-    """Raises ArchiveDamaged."""
+    """Decode a pack and verify it against its name. Raises ArchiveDamaged."""
     place, frames = unseal(name, body, cluster, str)
     check_place(name, place, name)
     if (digest := digest_in(name)) is not None:

@@ -1,21 +1,20 @@
-"""Says what of an archive is needed to reach every moment of the last days. The rest may be deleted.
+"""The retention policy: decides which archived objects are needed to restore any point in the retention period.
 
-A moment is reached from a base that has nothing newer, and the entries behind it. So each shard keeps the newest base that is
-old enough, what follows it, and the entries behind it.
+Restoring a point in time takes a base with nothing newer than that point, and the entries after the base. Each shard therefore
+keeps its newest base that is old enough, and all later bases and entries.
 
-A pack is kept while a base that is kept needs it. So are packs that shards may have begun to use behind the oldest of these
-bases.
+A pack is kept while a retained base references it, or if a shard may have started to use it after the oldest retained base.
 
-A large file is kept while a base names it that is still there, and for a while after it was stored or named again: a document
-may have named it only between two bases. If a shard has had no base for long, that lasts as long as the log of those days is
-needed.
+A large file is kept while any remaining base references it. It is also kept for a while after it was stored or referenced
+again, because a document may have referenced it only between two bases. If a shard has had no base for a long time, this lasts
+as long as the log of those days is needed.
 
-Everything is kept while those bases lack documents. A shard that was split off or recovered without a majority has its past in
-older objects, some of them of other shards, until it has a base that is old enough itself. A shard whose split was lost in a
-recovery stands in for no other: its bases belong to an abandoned history.
+Nothing is deleted unless the retained bases cover all documents. After a split or a quorum recovery, a shard's history is in
+older objects, some of them of other shards, until it has a base of its own that is old enough. A shard whose split was lost in
+a recovery covers no documents, because its bases belong to an abandoned history.
 
-Invariant: what is kept follows from what is kept. So it does not matter how much of the rest is there still, or whether several
-nodes delete it.
+Invariant: the set of retained objects depends only on the retained objects. It does not matter how many expired objects remain,
+or whether several nodes delete them concurrently.
 """
 
 from __future__ import annotations
@@ -35,19 +34,22 @@ from cluster.raft.lineage import Lineage
 from cluster.shardmap.hashing import HASH_SPACE
 
 CLEAR_AFTER_DAYS: Final = 5
-"""Something that was erased is outdated this long after `archive_days` at the latest: behind it are two bases, written within
-a day each, outdated objects are deleted once a day, and large files a day after the last base that names them. If nothing at
-all is written to the cluster, or a shard that changes gets no base, it takes longer."""
+"""The maximum number of days after `archive_days` until erased data expires. Two bases must follow the erasure, each within a
+day. Retention runs once a day, and deletes a large file a day after the last base that references it. Expiry takes longer if
+the cluster receives no writes at all, or if a shard that changes gets no base.
+"""
 
 
 CLOCKS_DIFFER_MS = 60_000
-"""The clocks of two shards are assumed to differ by less."""
+"""The assumed upper bound on the clock skew between two shards."""
 
 
 class Fork(NamedTuple):
-    """A recovery of a shard. entry: the first entry of its line. at_ms: when it was recorded, Unix milliseconds.
+    """The point at which a recorded recovery began a new timeline of a shard.
 
-    is_repeated: whether a recorded recovery from another source has forked at the same entry.
+    entry: the first index of the new timeline.
+    at_ms: when the recovery was recorded, in Unix milliseconds.
+    is_repeated: whether a recorded recovery from another source forked at the same index.
     """
 
     shard: ShardId
@@ -56,19 +58,23 @@ class Fork(NamedTuple):
     is_repeated: bool = False
 
     def is_after(self, end: BaseEnd) -> bool:
-        """Whether a base of the shard is of an earlier line. A restore may begin a later one that lacks the fork too.
+        """Whether a base of the shard belongs to an earlier timeline. A later restore's timeline may not have this fork either.
 
-        A recovery from a reserve often repeats the fork of the line that it abandons, and may have lost the record of that
-        line. Then only the time tells their bases apart.
+        A recovery from a reserve often repeats the fork of the timeline that it abandons, and may have lost the record of that
+        timeline. Only the time then distinguishes their bases.
         """
         is_older = 0 < end.began_ms < self.at_ms - (0 if self.is_repeated else CLOCKS_DIFFER_MS)
         return (is_older or self.entry not in end.lineage.forks) and end.lineage.line * 1000 <= self.at_ms
 
 
 class Needed(NamedTuple):
-    """oldest: the first base of each shard that is needed. A shard without one needs everything. day: nothing that was shipped
-    on this day or later is outdated. packs: those that bases name. packs_day: packs of this day or later are needed. files_day:
-    the same for large files.
+    """The set of archived objects that retention must keep.
+
+    oldest: the oldest needed base of each shard. A shard that is not listed needs all its objects.
+    day: everything shipped on or after this day is needed.
+    packs: the packs that the needed bases reference.
+    packs_day: all packs from this day onward are needed.
+    files_day: all large files from this day onward are needed.
     """
 
     oldest: dict[ShardId, BaseName]
@@ -78,12 +84,12 @@ class Needed(NamedTuple):
     files_day: str
 
     def has_base(self, base: BaseName) -> bool:
-        """Whether a base is needed. One that was never finished is not, as soon as others of its age are not."""
+        """Whether a base is needed. An unfinished base expires together with the complete bases of its age."""
         oldest = self.oldest.get(base.shard)
         return oldest is None or (base.line, base.point) >= (oldest.line, oldest.point)
 
     def has_log(self, parts: Iterable[LogPart]) -> bool:
-        """Whether an object with these parts is needed."""
+        """Whether a log object with these parts is needed."""
         return any(part.first <= part.last and self._has_entry(part.shard, part.line, part.last) for part in parts)
 
     def has_pack(self, name: str) -> bool:
@@ -91,17 +97,19 @@ class Needed(NamedTuple):
         return name in self.packs or name >= PACKS + self.packs_day
 
     def has_history(self, name: HistoryName) -> bool:
-        """Whether old commands are needed."""
+        """Whether a history object is needed."""
         return name.day >= self.day
 
     def has_file(self, name: FileName, named: Collection[str]) -> bool:
-        """Whether a piece of a large file is needed. named: the hashes that the bases name, also those that are outdated: a
-        document that named a file until then may have given it to another one, which is in no base yet.
+        """Whether a piece of a large file is needed.
+
+        named: the hashes that any base references, even an expired one. A document may have passed the file to another document
+        that is not in a base yet.
         """
         return name.hash in named or name.day >= self.files_day
 
     def with_log_of(self, day: str) -> Needed:
-        """Entries that were shipped on this day are needed. So are the files that they may name, which no base may know of."""
+        """Also keep the files that entries shipped on `day` may reference, because those files may not be in any base."""
         before = date.fromisoformat(day) - timedelta(days=1)
         return self._replace(files_day=min(self.files_day, before.isoformat()))
 
@@ -113,13 +121,14 @@ class Needed(NamedTuple):
 def needed_for(
     days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, recovered_ms: int = 0, forks: Iterable[Fork] = ()
 ) -> Needed | None:
-    """What the last so many days need; None if that is everything. bases: all that are complete.
+    """Return the objects that are needed to restore the last `days` days, or None if all are.
 
-    now_ms: Unix milliseconds. The days end with the newest base if that is older. So neither a clock that is wrong nor a long
-    pause of the cluster makes anything outdated.
-
-    recovered_ms: the time of the last recovery. No base shows it until its line has one, and its fork may be before the bases
-    that would be kept. forks: the last one of each shard. A line that gets no base needs the older bases for longer.
+    bases: all complete bases.
+    now_ms: the current time in Unix milliseconds. The period ends at the newest base if that is earlier, so neither a wrong
+    clock nor a long outage of the cluster expires anything.
+    recovered_ms: the time of the last recovery. No base reveals it until its timeline has one, and its fork may precede the
+    bases that would be kept.
+    forks: the last fork of each shard. A timeline without a base needs the older bases for longer.
     """
     since_ms = min([now_ms, max([end.now_ms for end in bases.values()], default=0)]) - days * DAY_MS
     oldest = _oldest_needed(bases, since_ms)
@@ -138,13 +147,13 @@ def needed_for(
 
 
 def _oldest_needed(bases: Mapping[BaseName, BaseEnd], since_ms: int) -> dict[ShardId, BaseName]:
-    """By shard, the newest base from which all moments since then can be reached, if there is one."""
+    """Return, by shard, the newest base from which every point after `since_ms` can be restored, if there is one."""
     newest = {base.shard: base for base in sorted(bases)}
     old = sorted(base for base, end in bases.items() if base.line == newest[base.shard].line and _time_ms(end) <= since_ms)
     reached = {base.shard: base.point for base in old}
     oldest: dict[ShardId, BaseName] = {}
     for base in old:
-        # A consistent cut may end before the newest base. The previous one cannot stay for ever: it may have erased documents.
+        # A consistent cut may end before the newest base. The previous base must still expire: it may contain erased documents.
         needs_previous = base == newest[base.shard] and base.shard in oldest and bases[base].now_ms > since_ms - DAY_MS
         if bases[base].through <= reached[base.shard] and not needs_previous:
             oldest[base.shard] = base
@@ -158,13 +167,14 @@ def _oldest_needed(bases: Mapping[BaseName, BaseEnd], since_ms: int) -> dict[Sha
 
 
 def _time_ms(end: BaseEnd) -> int:
-    """The earliest moment that a base can serve. A recovery has no time in the log, but the number of its line is one."""
+    """Return the earliest time that a base can restore. A recovery's entry has no timestamp, but its timeline number is one."""
     return max(end.now_ms, end.lineage.line * 1000)
 
 
 def _is_abandoned(end: BaseEnd, forked: Sequence[tuple[Lineage, int, int]]) -> bool:
-    """Whether a later line has some of the key hashes of a base, and does not descend from it. forked: lineage and interval of
-    the bases that are kept, the latest line first.
+    """Whether a later timeline owns some of a base's key hashes without descending from that base.
+
+    forked: the lineage and hash range of each retained base, the latest timeline first.
     """
     line = end.lineage.line
     later = takewhile(lambda each: each[0].line > line, forked)

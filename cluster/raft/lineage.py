@@ -1,16 +1,17 @@
 """The lineage of a Raft log: the points at which it forked from earlier histories, and the branch that began at each.
 
 A quorum-loss recovery or a restore continues from a log that may be missing committed entries. From that index, the *fork*, two
-histories exist. Each is a numbered branch, called a *line*. A log that has never forked is in line 0.
+histories exist. Each is a numbered branch, called a *timeline*, as in PostgreSQL (`line` in identifiers).
+A log that has never forked is in timeline 0.
 
-    line 0            1 ─────── 24 25 ─────── 60        abandoned from 25 on
-    line 1780000000                └ 25 ─── 40          abandoned too: its only replica was lost
-    line 1780000900       └ 12 ──────────────── 75      recovered from an older replica
+    timeline 0            1 ─────── 24 25 ─────── 60        abandoned from 25 on
+    timeline 1780000000                └ 25 ─── 40          abandoned too: its only replica was lost
+    timeline 1780000900       └ 12 ──────────────── 75      recovered from an older replica
 
-A recovery cannot know every earlier line, so it takes the new number from the clock (`next_line`). Releases up to 0.3 numbered
-lines consecutively and did not store the numbers, so a fork without a number begins the previous line plus one.
+A recovery cannot know every earlier timeline, so it takes the new number from the clock (`next_line`). Releases up to 0.3
+numbered timelines consecutively and did not store the numbers, so a fork without a number takes the next one.
 
-Invariant: fork indexes and line numbers both increase along a lineage.
+Invariant: fork indexes and timeline numbers both increase along a lineage.
 """
 
 from __future__ import annotations
@@ -24,19 +25,19 @@ from cluster.errors import InvalidRequest
 from cluster.ids import LogIndex
 
 LINE_MAX: Final = 9_000_000_000
-"""The highest line number. Epochs are a million times the line and must stay below 2**53. As Unix seconds, this is in 2255."""
+"""The highest timeline number: the year 2255 in Unix seconds. Epochs are a million times it and must stay below 2**53."""
 LINES_PROTOCOL_VERSION: Final = 4
-"""The first peer protocol version with line numbers. Older nodes ignore them and would compute different epochs."""
+"""The first peer protocol version with timeline numbers. Older nodes ignore them and would compute different epochs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
     """The points at which a Raft log forked from earlier histories in a recovery or restore, oldest first.
 
-    Each fork begins a numbered branch of the history, called a line.
+    Each fork begins a numbered branch of the history, called a timeline.
 
-    forks: the first index of each line after line 0.
-    lines: the numbers of those lines, omitting trailing ones that are just their predecessor plus one.
+    forks: the first index of each timeline after timeline 0.
+    lines: the numbers of those timelines, omitting trailing ones that are just their predecessor plus one.
     """
 
     forks: tuple[LogIndex, ...] = ()
@@ -44,23 +45,23 @@ class Lineage:
 
     @property
     def line(self) -> int:
-        """The number of the current line."""
+        """The number of the current timeline."""
         return (self.lines[-1] if self.lines else 0) + len(self.forks) - len(self.lines)
 
     @property
     def fork(self) -> LogIndex:
-        """The index at which the current line began, or 0 for line 0."""
+        """The index at which the current timeline began, or 0 for timeline 0."""
         return self.forks[-1] if self.forks else LogIndex(0)
 
     @property
     def numbers(self) -> tuple[int, ...]:
-        """The number of the line that began at each fork."""
+        """The number of the timeline that began at each fork."""
         counted = len(self.forks) - len(self.lines)
         return (*self.lines, *range(self.line - counted + 1, self.line + 1))
 
     @property
     def parent(self) -> Lineage:
-        """The lineage of the line from which the current one forked."""
+        """The lineage of the timeline from which the current one forked."""
         return _numbered(self.forks[:-1], self.numbers[:-1])
 
     def until(self, index: int) -> Lineage:
@@ -73,40 +74,40 @@ class Lineage:
         return line in (0, *self.numbers) and self.until(index).line <= line
 
     def forked(self, index: LogIndex, line: int = 0) -> Lineage:
-        """Return the lineage after another fork. A `line` of 0 means the current line plus one. Raises like `check_next`."""
+        """Return the lineage after another fork. A `line` of 0 means the next number. Raises like `check_next`."""
         self.check_next(line)
         return _numbered((*self.forks, index), (*self.numbers, line or self.line + 1))
 
     def check_next(self, line: int) -> None:
-        """Raise InvalidRequest unless the next line is above the current one and at most LINE_MAX."""
+        """Raise InvalidRequest unless the next timeline is above the current one and at most LINE_MAX."""
         if not self.line < (line or self.line + 1) <= LINE_MAX:
-            raise InvalidRequest(f"the next log lineage number must be above {self.line} and at most {LINE_MAX}, not {line}")
+            raise InvalidRequest(f"the next timeline number must be above {self.line} and at most {LINE_MAX}, not {line}")
 
     def check(self) -> None:
         """Raise InvalidRequest unless the numbers are consistent."""
         if len(self.lines) > len(self.forks) or self.line > LINE_MAX or any(a >= b for a, b in pairwise((0, *self.lines))):
-            raise InvalidRequest(f"log lineage numbers must increase, be at most {LINE_MAX}, and each belong to a fork")
+            raise InvalidRequest(f"timeline numbers must increase, be at most {LINE_MAX}, and each belong to a fork")
 
 
 UNFORKED: Final = Lineage()
 
 
 def next_line(known: int, wall_ms: int) -> int:
-    """Return the number of the line that a recovery begins. Raises InvalidRequest if the clock is centuries ahead.
+    """Return the number of the timeline that a recovery begins. Raises InvalidRequest if the clock is centuries ahead.
 
-    known: the highest line that the recovery knows of.
+    known: the highest timeline that the recovery knows of.
     wall_ms: the time in Unix milliseconds.
     """
     line = max(known + 1, wall_ms // 1000)
     if line > LINE_MAX:
-        raise InvalidRequest(f"the next log lineage number, {line} (Unix seconds), would exceed {LINE_MAX}: check the clock")
+        raise InvalidRequest(f"the next timeline number, {line} (Unix seconds), would exceed {LINE_MAX}: check the clock")
     return line
 
 
 def restored_line(known: int, wall_ms: int, number: int) -> int:
-    """Return the number of the line that the `number`th restore of an archive begins, counting from 1.
+    """Return the number of the timeline that the `number`th restore of an archive begins, counting from 1.
 
-    It exceeds the lines of recoveries and earlier restores in the same second, which the archive may not have recorded.
+    It exceeds the timelines of recoveries and earlier restores in the same second, which the archive may not have recorded.
     """
     return next_line(next_line(known, wall_ms) + number - 1, wall_ms)
 

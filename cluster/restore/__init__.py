@@ -1,26 +1,31 @@
-"""Restores a lost cluster from its archive, as the data of one node. The command line gives it an object store and an engine.
+"""Point-in-time recovery: rebuilds a lost cluster from its archive, as the data of a single node.
 
-catalog          what an archive has of each shard, and which objects are wrong
-restore_source             what one shard is restored from: a base, and the entries behind it
-reshipped        what the entries of a line mean while its archived log ends before its fork
-sources          which hashes each past has documents for
-layout           the shards of a restored cluster, by the planner of a recovery
-gaps             ends shards before their gaps
-cut              the newest consistent cut through the logs of all shards
-orphans          shards whose split the archive lacks
-consistency      ends a restore at that cut, and reports what it omits
-metadata        the system document: replayed, and changed for a cluster of one node
-abandoned        which objects an unsafe isolation has outdated
-erased           what no restore may bring back
+A quorum recovery reads the archive through this package too. The caller supplies the object store and the storage engine.
+
+A *timeline* is a numbered branch of a shard's log that a recovery or restore begins (`cluster.raft.lineage`). Identifiers call
+it `line`. A *restore source* is a base plus the log entries after it. Identifiers call it `past`.
+
+catalog          an index of each shard's archived bases and entries, and of the unreadable objects
+restore_source   finds the base and the entries from which one shard is restored
+reshipped        interprets a timeline whose archived log ends before its fork
+sources          computes the hash range that each restore source covers
+layout           chooses the shards of a restored cluster, using the recovery planner
+gaps             ends shards before the gaps in their archived logs
+cut              computes the newest consistent cut through the logs of all shards
+orphans          handles shards whose split is missing from the archive
+consistency      ends a restore at the consistent cut, and reports the omitted entries
+metadata         replays the system shard, and adapts the cluster metadata to a single node
+abandoned        finds the objects that an unsafe isolation has invalidated
+erased           keeps erased documents out of a restore
 dependencies     reads every object on which a plan depends: bases, logs, code, packs and large files
-stubs            checks that packs have the documents that are left to them
-fallback         excludes the bases that a plan cannot use, so that older ones take their place
-replayed         the heals, erasures and uploaded files in archived entries
-restore          writes records, logs, code and decisions
-survivors        what an archive has, and the survivors of a shard lack
-provenance       whether an archive holds the history of the survivors
-unreadable       which unreadable objects may have entries that a plan lacks
-recovery_checks  refuses a recovery that an unreadable object would make worse, and reports the rest
-history          old commands of a document, for nodes that have deleted them
-verify           reads everything, and says what is wrong
+stubs            checks that packs contain the documents that stubs refer to
+fallback         excludes unusable bases, so that a plan falls back to older ones
+replayed         finds the heals, erasures and file uploads in archived entries
+restore          plans a restore, and writes checkpoints, logs, code and cluster metadata
+survivors        the archive as a source for a quorum recovery
+provenance       checks that an archive belongs to the same history as the survivors
+unreadable       finds the unreadable objects that may contain entries beyond a plan
+recovery_checks  rejects a recovery that would lose data because of an unreadable object
+history          reads a document's old commands after the nodes have deleted them
+verify           reads the whole archive and reports its problems
 """

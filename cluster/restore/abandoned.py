@@ -1,7 +1,7 @@
-"""What an unsafe isolation means for objects that were archived before it (docs/internals/halts.md).
+"""Handles objects that were archived before an unsafe isolation invalidated them (docs/internals/halts.md).
 
 A leader that ran the command may have archived its entry, and a base with its effects, before the other replicas isolated it.
-Objects never change, so their readers allow for that.
+Objects are immutable, so readers must compensate.
 """
 
 from __future__ import annotations
@@ -32,9 +32,10 @@ _MARK = bytes((ISOLATING_MARK,))
 
 
 class AbandonedRun(NamedTuple):
-    """The entries of a shard from an isolated command to its unsafe isolation (`until`, in this line).
+    """The range of a shard's log from an isolated command to the entry that isolated it unsafely.
 
-    time_ms: the time of the isolation's entry.
+    line, until: the timeline and index of the isolating entry.
+    time_ms: the time of that entry.
     """
 
     shard: ShardId
@@ -49,7 +50,7 @@ class AbandonedRun(NamedTuple):
 
 
 def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:
-    """The runs that these entries abandon. Raises StorageDamaged."""
+    """Yield the ranges that unsafe isolations in `run` abandon. Raises StorageDamaged."""
     for index, payload in enumerate(run.payloads, run.first_index):
         if payload[:1] == _MARK:
             for isolation in isolations_in(payload):
@@ -59,7 +60,7 @@ def abandoned_runs(part: LogPart, run: Run) -> Iterator[AbandonedRun]:
 
 
 def carrying(run: Run, isolations: Iterable[Isolation]) -> Run:
-    """These entries, each with those of the isolations that concern its commands. Raises StorageDamaged."""
+    """Return `run` with each isolation attached to the entry of its command. Raises StorageDamaged."""
     for isolation in isolations:
         if run.first_index <= isolation.index <= run.last_index:
             payloads, place = list(run.payloads), isolation.index - run.first_index
@@ -69,7 +70,7 @@ def carrying(run: Run, isolations: Iterable[Isolation]) -> Run:
 
 
 def is_same_entry(one: bytes, other: bytes) -> bool:
-    """Whether two archived entries are equal, except that one may carry isolations of its commands. Raises StorageDamaged."""
+    """Whether two archived entries are equal, ignoring attached isolations. Raises StorageDamaged."""
     marks = {payload[0] if payload else SPLIT_MARK for payload in (one, other)}
     if ISOLATING_MARK not in marks or SPLIT_MARK in marks:
         return one == other

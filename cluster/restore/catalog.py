@@ -1,13 +1,13 @@
-"""Finds out what an archive has of each shard: its bases, the entries behind them, and which objects are wrong.
+"""Builds the catalog of an archive: each shard's bases and log entries, and the objects that are unusable.
 
-Objects are read from the newest day back, until every shard was met and has a past without a gap
-(`cluster.restore.restore_source`). An
-archive grows by thousands of objects a day, and what is older than the newest bases is not needed for the newest moment. Where
-clocks were wrong, the numbers of a node's objects show that an older day has newer entries.
+An archive grows by thousands of objects a day, and the latest state needs nothing older than the newest bases. Log objects are
+therefore read backwards, a day at a time, until every shard has a restore source without a gap
+(`cluster.restore.restore_source`). If clocks were wrong, the sequence numbers of a node's objects reveal that an older day
+contains newer entries.
 
-Invariant: what is in the catalog was read, and its digest fits. An object that is missing, damaged or of another cluster is
-named in `problems`, and nothing of it is used. Nodes may delete outdated objects meanwhile (`cluster.archive.retention`): that
-is no problem.
+Invariant: everything in the catalog has been read and matches its digest. An object that is missing, corrupt or from another
+cluster is listed in `problems` and is not used. An object that retention deletes concurrently (`cluster.archive.retention`)
+does not count as a problem.
 """
 
 from __future__ import annotations
@@ -52,15 +52,19 @@ from cluster.shard.model.entries import SEMANTICS, SPLIT_MARK, Isolation, decode
 from cluster.storage.bundles import bundle_hash
 
 Mapped = Callable[[Callable[[str], Any], Iterable[str]], Iterable[Any]]
-"""`map`, or a function like it that works ahead in threads: most of the time goes by until a store answers."""
+"""`map`, or an equivalent that prefetches in threads to hide the latency of the store."""
 LOGS_KEPT = 8
-"""Objects with log entries that stay in memory. Each has those of many shards, which are asked for one after the other."""
+"""The number of decoded log objects to cache. Each holds entries of many shards, which are requested sequentially."""
 Content = TypeVar("Content")
 _CODE_NAME = re.compile(r"code/[0-9a-f]{64}")
 
 
 class StoredPiece(NamedTuple):
-    """A piece of a large file. size: of the whole file. here: bytes of this piece."""
+    """A summary of one archived piece of a large file.
+
+    size: the size of the whole file.
+    here: the size of this piece.
+    """
 
     hash: str
     number: int
@@ -69,7 +73,10 @@ class StoredPiece(NamedTuple):
 
 
 class Archive:
-    """The folder of one cluster in an object store. cluster: its id."""
+    """A reader that fetches, validates and decodes the archived objects of one cluster.
+
+    cluster: the id of the cluster.
+    """
 
     def __init__(self, objects: Objects, cluster: str, mapped: Mapped = map) -> None:
         self.cluster = cluster
@@ -79,17 +86,19 @@ class Archive:
         self._log = lru_cache(LOGS_KEPT)(lambda name: self.read(name, self._decode_log))
 
     def read(self, name: str, decode: Callable[[str, bytes], Content]) -> Content:
-        """The content of an object. Raises ArchiveDamaged, also if this release is too old for it, and Unavailable."""
+        """Read and decode an object. Raises Unavailable, and ArchiveDamaged if it is unusable or needs a newer release."""
         body = self._objects.read(name)
         content = decode(name, body)
         if semantics_of(body) > SEMANTICS:
-            raise ArchiveDamaged(f"{name} was written by a newer release of Moot, and needs that one", object=name)
+            raise ArchiveDamaged(
+                f"{name} was written by a newer release of Moot and can be read only with that release", object=name
+            )
         return content
 
     def each(
         self, names: Iterable[str], decode: Callable[[str, bytes], Content]
     ) -> Iterator[tuple[str, Content | ArchiveDamaged]]:
-        """The names and contents of these objects, in this order. An error stands for an object that is missing or damaged."""
+        """Yield the name and content of each object, in order. A missing or corrupt object yields an error as its content."""
 
         def content(name: str) -> tuple[str, Content | ArchiveDamaged]:
             try:
@@ -100,42 +109,42 @@ class Archive:
         return iter(self._mapped(content, names))
 
     def logs(self, names: Iterable[str]) -> Iterator[tuple[str, list[Piece] | ArchiveDamaged]]:
-        """Objects with log entries, as `each` gives them."""
+        """Read log objects, like `each`."""
         return self.each(names, self._decode_log)
 
     def entries(self, segment: LogSegment) -> list[Run]:
-        """The entries of a stretch. Raises ArchiveDamaged."""
+        """Return the entries of a log segment. Raises ArchiveDamaged."""
         return segment.cut(self._log(segment.name))
 
     def records(self, base: Base) -> Iterator[tuple[str, Records | ArchiveDamaged]]:
-        """The objects of a base, as `each` gives them."""
+        """Read the checkpoint objects of a base, like `each`."""
         for name, content in self.with_rows(base):
             yield name, content if isinstance(content, ArchiveDamaged) else content[0]
 
     def with_rows(self, base: Base) -> Iterator[tuple[str, tuple[Records, list[LastRow]] | ArchiveDamaged]]:
-        """The same with the last commands of the documents."""
+        """Like `records`, but include the last history row of each document."""
         numbers = {base.name.records(number): number for number in range(base.end.objects)}
         return self.each(numbers, lambda name, body: decode_with_rows(body, self.cluster, base.name, numbers[name]))
 
     def packs(self, names: Iterable[str]) -> Iterator[tuple[str, Pack | ArchiveDamaged]]:
-        """Documents that nobody used, as `each` gives them."""
+        """Read packs of cold documents, like `each`."""
         return self.each(names, lambda name, body: decode_pack(name, body, self.cluster))
 
     def files(self, names: Iterable[str]) -> Iterator[tuple[str, StoredPiece | ArchiveDamaged]]:
-        """What there is of large files, as `each` gives it."""
+        """Read and summarize pieces of large files, like `each`."""
         return self.each(names, self._decode_file)
 
     def named_files(self, base: Base) -> set[str]:
-        """The hashes of the large files that the documents of a base name. Raises ArchiveDamaged."""
+        """Return the hashes of the large files that the documents of a base reference. Raises ArchiveDamaged."""
         return self.read(base.name.end, lambda name, body: decode_files(body, self.cluster, base.name))
 
     @property
     def codes(self) -> set[bytes]:
-        """The hashes of all code in the archive."""
+        """The hashes of all bundles in the archive."""
         return {bytes.fromhex(name.removeprefix(CODE)) for name in self.names(CODE) if _CODE_NAME.fullmatch(name)}
 
     def bundles(self, names: Iterable[str]) -> Iterator[tuple[str, bytes | ArchiveDamaged]]:
-        """Code, as `each` gives it. It has the hash that its name says."""
+        """Read bundles, like `each`, and verify each against the hash in its name."""
         return self.each(names, self._decode_bundle)
 
     def _decode_log(self, name: str, body: bytes) -> list[Piece]:
@@ -144,22 +153,22 @@ class Archive:
     def _decode_file(self, name: str, body: bytes) -> StoredPiece:
         file = parse_file_name(name)
         if file is None:
-            raise ArchiveDamaged(f"{name} is no name that a node gives", object=name)
+            raise ArchiveDamaged(f"{name} is not a valid name for an archive object", object=name)
         piece = decode_piece(name, body, self.cluster, file.hash, file.number)
         return StoredPiece(file.hash, file.number, piece.size, sum(map(len, piece.parts)))
 
     def _decode_bundle(self, name: str, body: bytes) -> bytes:
         if not _CODE_NAME.fullmatch(name):
-            raise ArchiveDamaged(f"{name} is no name that a node gives", object=name)
+            raise ArchiveDamaged(f"{name} is not a valid name for an archive object", object=name)
         code_hash = bytes.fromhex(name.removeprefix(CODE))
         bundle = decode_code(body, self.cluster, code_hash)
         if bundle_hash(bundle) != code_hash:
-            raise ArchiveDamaged(f"{name} has other code than its name says", object=name)
+            raise ArchiveDamaged(f"{name} does not match the code hash in its name", object=name)
         return bundle
 
 
 def sound(contents: Iterable[tuple[str, Content | ArchiveDamaged]]) -> Iterator[tuple[str, Content]]:
-    """What `Archive.each` gives, if there is nothing wrong with it. Raises ArchiveDamaged at the first error."""
+    """Pass through the results of `Archive.each`, but raise ArchiveDamaged at the first error."""
     for name, content in contents:
         if isinstance(content, ArchiveDamaged):
             raise content
@@ -168,13 +177,17 @@ def sound(contents: Iterable[tuple[str, Content | ArchiveDamaged]]) -> Iterator[
 
 @dataclass
 class Catalog:
-    """lines: what there is, by shard and line. divisions: all splits in any line, by their child. problems: what is
-    wrong with an object, by its name. since: log objects were read from this day on. whole: there are no older ones.
+    """An index of an archive's contents, together with the points at which a restore ends each shard.
 
-    files, file_bytes: how many large files are complete, if all objects were read.
-
-    at_ms: the moment that is to be restored, Unix milliseconds; infinite for the newest one. cuts: where each line ends then.
-    mapped: the shards of that moment, when a plan has found them.
+    lines: the archived bases and entries, by shard and timeline.
+    divisions: the splits in all timelines, by child shard.
+    problems: a description of the fault of each unusable object, by object name.
+    since: the oldest day whose log objects were read.
+    whole: whether all log objects were read.
+    files, file_bytes: the number and total size of the complete large files. Set only when all objects were read.
+    at_ms: the target time of the restore in Unix milliseconds, or infinity for the latest state.
+    cuts: the last entry to restore in each timeline.
+    mapped: the shards that exist at the target time, once a plan has determined them.
     """
 
     lines: LogLineages = field(default_factory=LogLineages)
@@ -188,20 +201,23 @@ class Catalog:
     cuts: dict[tuple[ShardId, int], LogIndex] = field(default_factory=dict)
     mapped: list[ShardId] = field(default_factory=list)
     files_unarchived: int = 0
-    """How many files the replayed commands bring that the archive lacks, once a plan was checked."""
+    """The number of files that replayed commands upload and that are not in the archive. Set when a plan is checked."""
     heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
-    """By shard and line."""
+    """The archived heals, by shard and timeline."""
     abandoned: dict[ShardId, list[AbandonedRun]] = field(default_factory=dict)
-    """By shard, the runs that were abandoned until `at_ms`."""
+    """By shard, the log ranges that unsafe isolations abandoned up to `at_ms`."""
     before_gaps: dict[ShardId, int] = field(default_factory=dict)
-    """The shards that end earlier because of a gap (`cluster.restore.gaps`), each with the time of its last command."""
+    """The shards that end early because of a gap (`cluster.restore.gaps`), each with the time of its last command."""
     disregarded: dict[ShardId, list[Division]] = field(default_factory=dict)
-    """All splits of the children of which `divisions` lacks some, until the cuts are reset."""
+    """The original splits of each child for which some were removed from `divisions`. `reset_cuts` puts them back."""
 
     @property
     def shards(self) -> Sequence[int]:
-        """All shards of the cluster. Without a plan that is a guess: none ever ends, and their ids rise one by one, except for
-        a jump after a recovery. But an earlier moment lacks later ones, and a restore may have left out a split.
+        """All shards of the cluster.
+
+        Without a plan this is an estimate, based on the fact that shards are never removed and have consecutive ids, except for
+        a jump after a recovery. It can be wrong because a shard may be newer than the target time, or an earlier restore may
+        have undone a split.
         """
         if self.mapped:
             return self.mapped
@@ -211,11 +227,11 @@ class Catalog:
 
     @property
     def highest_line(self) -> int:
-        """The highest line of any shard, also if it began after the moment that is restored."""
+        """The highest timeline number of any shard, including timelines that began after the target time."""
         return self.lines.highest
 
     def pasts(self) -> tuple[dict[ShardId, RestoreSource], dict[ShardId, str]]:
-        """What each shard is restored from; and of the others, why they cannot be."""
+        """Return the restore source of each restorable shard, and the reason why each other shard has none."""
         found, missing = {}, {}
         for shard in map(ShardId, self.shards):
             try:
@@ -226,7 +242,7 @@ class Catalog:
 
     @property
     def splits(self) -> dict[ShardId, Division]:
-        """By child, the splits that the restored histories have: none that a recovery has lost, and none after the cuts."""
+        """The splits in the restored histories, by child. Excludes splits that a recovery lost or that follow the cuts."""
         return {
             child: each
             for child, divisions in self.divisions.items()
@@ -236,9 +252,9 @@ class Catalog:
 
     @property
     def gaps(self) -> list[str]:
-        """Which entries are missing between others. A newer base may make up for them.
+        """Descriptions of the gaps in the archived logs. A newer base may make a gap harmless.
 
-        What is older than all bases of its shard is outdated, and may be deleted in part.
+        Gaps before a shard's oldest base are not reported, because retention may have deleted those entries.
         """
         found = []
         bases = [base.name for line in self.lines.values() for base in line.bases]
@@ -246,17 +262,17 @@ class Catalog:
         for (shard, number), line in sorted(self.lines.items()):
             for before, after in pairwise(line.chains()):
                 if (number, after[0].first - 1) > oldest.get(shard, (0, 0)):
-                    found.append(f"shard {shard} lacks the entries {before[-1].last + 1} to {after[0].first - 1}")
+                    found.append(f"shard {shard} is missing entries {before[-1].last + 1} to {after[0].first - 1}")
         return found
 
     @property
     def newest_ms(self) -> int:
-        """The time of the newest command that is restored, Unix milliseconds; 0 if there is none."""
+        """The time of the newest restored command in Unix milliseconds, or 0 if there is none."""
         return int(min(self.at_ms, max([line.newest_ms for line in self.lines.values()], default=0)))
 
     @property
     def begins_ms(self) -> int:
-        """From this time on every shard can be restored from its bases, Unix milliseconds; 0 if there are none."""
+        """The earliest time to which every shard can be restored from its bases, in Unix milliseconds; 0 without bases."""
         bases: dict[ShardId, list[Base]] = {}
         for _, line in sorted(self.lines.items()):
             for base in sorted(line.bases):
@@ -264,8 +280,9 @@ class Catalog:
         return max([_reached_ms(each) for each in bases.values()], default=0)
 
     def inherited_isolations(self, shard: ShardId, past: RestoreSource) -> list[Isolation]:
-        """The unsafe isolations of commands that a shard's past has from its ancestors. An ancestor may have logged them after
-        the split. Those that a recovery of the ancestor has lost do not count.
+        """Return the unsafe isolations of commands that a shard's restore source inherits from its ancestors.
+
+        An ancestor may have logged them after the split. Isolations that a recovery of the ancestor lost are excluded.
         """
         found = []
         for segment in past.entries:
@@ -278,19 +295,19 @@ class Catalog:
         return found
 
     def cuts_to_end(self, shard: ShardId, lineage: Lineage, end: LogIndex) -> dict[tuple[ShardId, int], LogIndex]:
-        """The cuts that make a shard end with this entry of this history, unless it already ends earlier."""
+        """Return the cuts that end a shard at index `end` of `lineage`, unless it already ends earlier."""
         cuts, first = {}, lineage.until(end).line
         for number, line in self.lines.of(shard).items():
             if number >= first:
                 abandoned = number not in (0, *lineage.numbers)
-                is_base = any(each.name.point == each.end.through == end for each in line.sources)  # it needs no log
+                is_base = any(each.name.point == each.end.through == end for each in line.sources)  # this base needs no log
                 archived = end if is_base else max([each.last for each in line.segments], default=end)
                 cut = LogIndex(0) if abandoned else min(end, archived)
                 cuts[shard, number] = min(cut, self.cuts.get((shard, number), cut))
         return cuts
 
     def disregard_cut_splits(self, child: ShardId) -> None:
-        """Treat the splits of a child that lie after the cuts as if they had not arrived. No past contains their entries."""
+        """Treat a child's splits that follow the cuts as if they were not archived. No restore source contains them."""
         known = self.divisions[child]
         kept = [
             each
@@ -302,8 +319,9 @@ class Catalog:
         self.divisions = {shard: splits for shard, splits in (self.divisions | {child: kept}).items() if splits}
 
     def note_later_recovery(self, shard: ShardId, last: LogIndex) -> None:
-        """After the moment that is restored, a shard went on from a log that ended with `last`. If the line before has more
-        than that log, or commands after the moment, the shard ends in that line.
+        """Record that a shard was recovered after the target time, from a log that ended at `last`.
+
+        The shard then ends in the previous timeline, if that is longer than the log or has commands after the target time.
         """
         lines = {(shard, number): line for number, line in sorted(self.lines.of(shard).items())}
         later = {key: line for key, line in lines.items() if line.lineage.fork > last and not self._has_begun(line.lineage)}
@@ -313,31 +331,32 @@ class Catalog:
                 self.cuts[key] = min(self.cuts.get(key, last), LogIndex(line.lineage.fork - 1))
 
     def _has_begun(self, lineage: Lineage) -> bool:
-        """Whether the number of a line shows that it began before the moment. An abandoned line can have a later fork than the
-        one that replaced it.
+        """Whether a timeline's number shows that it began before the target time.
+
+        The fork index cannot show this, because an abandoned timeline can have a later fork than its replacement.
         """
         return len(lineage.lines) == len(lineage.forks) and (lineage.line + 1) * 1000 <= self.at_ms
 
     def exclude(self, base: Base) -> None:
-        """Let no later plan begin with this base (`cluster.restore.fallback`)."""
+        """Prevent later plans from starting at this base (`cluster.restore.fallback`)."""
         self.lines[base.name.shard, base.name.line].excluded.add(base.name)
 
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
-        """An object cannot be used. If it is gone since it was listed, it was outdated."""
+        """Record an unusable object. An object that vanished after it was listed has merely expired, and is ignored."""
         if not isinstance(error, ObjectGone):
             self.problems[name] = error.message
 
 
 def _reached_ms(bases: list[Base]) -> int:
-    """When a shard had all entries that its first base has: at the latest when another base was begun behind them."""
+    """Return a time by which the shard had reached the `through` of its first base, taken from a later base."""
     through = (bases[0].name.line, bases[0].end.through)
     return next((each.end.now_ms for each in bases if (each.name.line, each.name.point) >= through), bases[-1].end.now_ms)
 
 
 def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.inf) -> Catalog:
-    """Read what is needed to restore the newest moment, or the one at `at_ms`. whole: read all log entries.
+    """Read enough of the archive to restore the state at `at_ms`, or the latest state. `whole` reads all log objects.
 
-    Raises ArchiveDamaged if an object changes meanwhile, and Unavailable.
+    Raises Unavailable, and ArchiveDamaged if an object changes while it is being read.
     """
     catalog = Catalog(at_ms=at_ms)
     _read_bases(archive, catalog)
@@ -348,7 +367,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
         if enough and not whole and not _hides_newer(names, day):
             catalog.whole = False
             break
-        enough = _is_enough(catalog)  # one day more: the clocks of two nodes differ at midnight
+        enough = _is_enough(catalog)  # read one extra day, because nodes' clocks disagree around midnight
         for name, pieces in archive.logs(named):
             if isinstance(pieces, ArchiveDamaged):
                 catalog.note_wrong(name, pieces)
@@ -362,7 +381,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
 
 
 def reset_cuts(archive: Archive, catalog: Catalog) -> None:
-    """End each line at the catalog's moment, and forget what an earlier plan has decided. Raises ArchiveDamaged."""
+    """Discard the decisions of any earlier plan, and end each timeline at the target time. Raises ArchiveDamaged."""
     catalog.cuts, catalog.mapped, catalog.before_gaps = {}, [], {}
     catalog.divisions, catalog.disregarded = catalog.divisions | catalog.disregarded, {}
     _cut(catalog, lambda later: _last_until(archive.entries(later), catalog.at_ms))
@@ -370,16 +389,16 @@ def reset_cuts(archive: Archive, catalog: Catalog) -> None:
 
 def _is_log(name: str, catalog: Catalog) -> bool:
     if parse_log_name(name) is None:
-        catalog.problems[name] = f"{name} is no name that a node gives"
+        catalog.problems[name] = f"{name} is not a valid name for an archive object"
         return False
     return True
 
 
 def _note_missing(names: list[str], catalog: Catalog) -> None:
-    """A node numbers its objects without a gap. So a missing one is noticed even if nothing follows its entries.
+    """Record the gaps in each node's sequence numbers. They reveal a missing log object even if no later entries exist.
 
-    That is so for those since the day before the newest base, which are never outdated. What is missing before shows in the
-    entries, because leaders have told since then how far each shard is.
+    This covers only objects since the day before the newest base, which retention never deletes. An older missing object shows
+    as a gap in the entries, because leaders have reported each shard's last index since then.
     """
     based_ms = max([base.end.now_ms for line in catalog.lines.values() for base in line.bases], default=0)
     recent = day_of(based_ms - DAY_MS)
@@ -387,7 +406,7 @@ def _note_missing(names: list[str], catalog: Catalog) -> None:
     numbered = sorted([(found.node, found.boot, found.number, name) for found, name in known])
     for (*writer, before, _), (*other, number, name) in pairwise(numbered):
         if writer == other and number > before + 1:
-            catalog.problems[name] = f"{name} follows number {before}: what was between them is missing"
+            catalog.problems[name] = f"{name} follows sequence number {before}: the log objects in between are missing"
 
 
 def _day_of(name: str) -> str:
@@ -395,27 +414,32 @@ def _day_of(name: str) -> str:
 
 
 def _hides_newer(names: list[str], day: str) -> bool:
-    """Whether some node wrote an object up to this day after one of a later day, because clocks were wrong."""
+    """Whether clock errors made a node write an object dated `day` or earlier after one with a later date."""
     written = sorted([(found.node, found.boot, found.number, found.day) for name in names if (found := parse_log_name(name))])
     return any(one[0] == other[0] and other[-1] <= day < one[-1] for one, other in pairwise(written))
 
 
 def _is_enough(catalog: Catalog) -> bool:
-    """Whether every shard has a past, up to the last entry that its leader has told, and no older entry can be too late."""
+    """Whether older days can be skipped.
+
+    That is so if every shard has a restore source up to the last index that its leader reported, and no older object can hold
+    an entry after the target time.
+    """
     if catalog.at_ms < math.inf and catalog.since >= day_of(catalog.at_ms):
         return False
     if catalog.at_ms < math.inf and not all(line.segments for line in catalog.lines.values()):
-        return False  # the moment may be in a line that ended days ago
+        return False  # the target time may fall in a timeline that ended days ago
     if any(line.ends_before_fork for line in catalog.lines.values()):
-        return False  # the earlier line may have more, and have ended days ago
+        return False  # the previous timeline may be longer, and may have ended days ago
     met = {shard for (shard, _), line in catalog.lines.items() if line.segments}
-    _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact place does not matter here
+    _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact index does not matter here
     return bool(met) and met.issuperset(catalog.shards) and not catalog.pasts()[1]
 
 
 def _cut(catalog: Catalog, last_in: Callable[[LogSegment], LogIndex]) -> None:
-    """Note where each line ends at the moment that is to be restored. last_in: looks for that in entries of which some are
-    later.
+    """Record where each timeline ends at the target time.
+
+    last_in: finds the last index to keep, given the first segment that extends beyond the target time.
     """
     if catalog.at_ms == math.inf:
         return
@@ -429,12 +453,12 @@ def _cut(catalog: Catalog, last_in: Callable[[LogSegment], LogIndex]) -> None:
 
 
 def _read_bases(archive: Archive, catalog: Catalog) -> None:
-    """Note the complete bases. Those without an end were never finished."""
+    """Add the complete bases to the catalog. A base without an `end` object was never finished."""
     stored: dict[BaseName, set[str]] = {}
     for name in archive.names(BASES):
         base = parse_base_name(name)
         if base is None:
-            catalog.problems[name] = f"{name} is no name that a node gives"
+            catalog.problems[name] = f"{name} is not a valid name for an archive object"
         else:
             stored.setdefault(base, set()).add(name)
     ends = {base.end: base for base, names in stored.items() if base.end in names}
@@ -448,10 +472,10 @@ def _read_bases(archive: Archive, catalog: Catalog) -> None:
 
 
 def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> BaseEnd:
-    """The end of a base. Raises ArchiveDamaged if something of it is missing."""
+    """Decode the `end` object of a base. Raises ArchiveDamaged if any object of the base is missing."""
     end = decode_end(body, cluster, base)
     if end.lineage.line != base.line:
-        raise ArchiveDamaged(f"{base.end} is of line {end.lineage.line}", object=base.end)
+        raise ArchiveDamaged(f"{base.end} belongs to timeline {end.lineage.line}", object=base.end)
     for number in range(end.objects):
         if base.records(number) not in names:
             raise ArchiveDamaged(f"{base.records(number)} is missing", object=base.records(number))
@@ -487,7 +511,7 @@ def _note_abandoned(catalog: Catalog, part: LogPart, run: Run) -> None:
 
 
 def _time_ms(runs: list[Run]) -> int:
-    """The time of the last entry that has one; 0 if none has."""
+    """Return the time of the last entry that has a timestamp, or 0 if none has."""
     for run in reversed(runs):
         for payload in reversed(run.payloads):
             if payload and payload[0] != SPLIT_MARK:
@@ -496,7 +520,7 @@ def _time_ms(runs: list[Run]) -> int:
 
 
 def _last_until(runs: list[Run], at_ms: float) -> LogIndex:
-    """The last of these entries that is not later. If all are, the one before them."""
+    """Return the index just before the first entry that is later than `at_ms`."""
     for run in runs:
         for place, payload in enumerate(run.payloads):
             if payload and payload[0] != SPLIT_MARK and entry_time_ms(payload) > at_ms:
@@ -506,12 +530,12 @@ def _last_until(runs: list[Run], at_ms: float) -> LogIndex:
 
 def _note_divisions(catalog: Catalog, part: LogPart, run: Run) -> None:
     if min(run.payloads)[:1] > bytes([SPLIT_MARK]):
-        return  # the common case: one comparison per entry, in C
+        return  # fast path: one comparison per entry, in C
     for place, payload in enumerate(run.payloads):
         if payload and payload[0] == SPLIT_MARK:
             entry = decode_split(payload)
             if entry.split.shard != part.shard:
-                continue  # this shard was restored from the log of the one that was split
+                continue  # inherited: this shard was restored from the log of the shard that split
             at, interval = LogIndex(run.first_index + place), (entry.split.at, entry.end)
             born = entry.configuration.lineage if entry.configuration.voters else None
             found = Division(part.shard, part.lineage, at, interval, entry.split, born)
@@ -521,20 +545,20 @@ def _note_divisions(catalog: Catalog, part: LogPart, run: Run) -> None:
 
 
 def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
-    """A new leader ships some entries again. If they are others, two clusters wrote here, and neither object is used."""
+    """Compare the entries that a new leader shipped again. If they differ, two clusters wrote here: discard both objects."""
     for line in catalog.lines.values():
         for one, other in line.doubles():
             first, last = other.first, min(one.last, other.last)
             with suppress(ObjectGone):
                 pairs = zip_longest(_each(archive, one, first, last), _each(archive, other, first, last), fillvalue=(0, b""))
                 if not all(left[0] == right[0] and is_same_entry(left[1], right[1]) for left, right in pairs):
-                    what = f"{one.name} and {other.name} have different entries {first} to {last} of shard {one.shard}"
+                    what = f"{one.name} and {other.name} disagree on entries {first} to {last} of shard {one.shard}"
                     catalog.problems[one.name] = catalog.problems[other.name] = what
                     line.segments = [each for each in line.segments if each not in (one, other)]
 
 
 def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
-    """Take the entries out of each line whose log ends before its fork, and give the earlier line those that continue it."""
+    """Empty each timeline whose log ends before its fork, moving the entries that extend the previous timeline there."""
     lines = catalog.lines
     for shard, number in sorted(lines, key=lambda key: (key[1], key[0])):
         line = lines[shard, number]
@@ -549,7 +573,7 @@ def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
 
 
 def _is_of_ancestor(archive: Archive, lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:
-    """Whether an older shard has the same entry as the last one of a line."""
+    """Whether an older shard has an entry identical to the last entry of this timeline."""
     index = line.logged
 
     def entries(of: LogLineage) -> Iterator[tuple[int, bytes]]:
@@ -562,7 +586,7 @@ def _is_of_ancestor(archive: Archive, lines: LogLineages, shard: ShardId, line: 
 
 
 def _forget_entries(catalog: Catalog, shard: ShardId, line: LogLineage) -> None:
-    """Undo `_note_log` for a line. Its isolations stay: they are noted in the lines of their entries."""
+    """Undo `_note_log` for a timeline. Its isolations remain, because each is recorded under the timeline of its entry."""
     key = shard, line.lineage.line
     line.segments, line.terms = [], {}
     line.newest_ms = max([each.end.now_ms for each in line.bases], default=0)

@@ -1,12 +1,12 @@
-"""Ends a restore at the newest consistent cut (`cluster.restore.cut`), and reports what that omits and what it cannot verify.
+"""Ends a restore at the newest consistent cut (`cluster.restore.cut`), and reports omissions and unverified state.
 
-Two kinds of archived state have no log to show their causes, and are omitted if the shard can do without them: a base that
-arrived before its entries, and a shard whose split did not arrive (`cluster.restore.orphans`). The cut never omits an erasure
-of a document's history, because that would cost the whole document (`cluster.restore.erased`).
+Two kinds of archived state have no log that shows their causes, and are omitted if the shard can be restored without them: a
+base that was archived before its entries, and a shard whose split was not archived (`cluster.restore.orphans`). The cut never
+omits an erasure of a document's history, because the restore would then drop the whole document (`cluster.restore.erased`).
 
-The causes of other entries may be unknown too: those in a gap or before the oldest archived one, and those of release 0.3 or
-earlier. A cause is older than its effect. So such entries are harmless if all other shards are restored to a clearly later
-time. Only this test uses clocks, and it decides on nothing but a warning.
+Causes are also unknown for entries in a gap, entries before the oldest archived one, and entries from release 0.3 or earlier. A
+cause precedes its effect, so such entries are harmless if all other shards are restored to a clearly later time. This is the
+only test that uses clocks, and it only determines whether to warn.
 """
 
 from __future__ import annotations
@@ -33,18 +33,19 @@ from cluster.shardmap.map import Shard
 from cluster.storage.keys import INDEX_MAX
 
 CLOCK_SKEW_MS: Final = 60_000
-"""The clocks of two shards are assumed to differ by less."""
+"""The assumed upper bound on the clock skew between two shards."""
 
 
 Arrange = Callable[[Container[ShardId]], Layout]
-"""`cluster.restore.layout.arrange` for one catalog."""
+"""`cluster.restore.layout.arrange`, bound to one catalog."""
 
 
 class LeftOut(NamedTuple):
-    """What the archive has of a shard after the cut.
+    """A summary of one shard's archived entries that a restore omits.
 
-    commands: does not count those that only a base contains. since_ms: the time of the first entry, or else of that base.
-    in_latest: whether a restore of the latest state includes it.
+    commands: the number of omitted commands, excluding those that only a base contains.
+    since_ms: the time of the first omitted entry, or else of that base.
+    in_latest: whether a restore with `--latest` includes the entries.
     """
 
     shard: ShardId
@@ -55,7 +56,11 @@ class LeftOut(NamedTuple):
 
 
 class Ending(NamedTuple):
-    """Where a restore ends. unverified: why it may be inconsistent; empty if it is not."""
+    """The point at which a restore ends each shard.
+
+    left_out: the archived entries after that point.
+    unverified: the reasons why the result may be inconsistent; empty if it is consistent.
+    """
 
     layout: Layout
     left_out: list[LeftOut]
@@ -63,9 +68,9 @@ class Ending(NamedTuple):
 
 
 def end_at_latest(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> Ending:
-    """End every shard with the newest state in the archive. Raises ArchiveDamaged."""
+    """End every shard at its newest archived state. Raises ArchiveDamaged."""
     layout = arrange(())
-    reasons = ["each shard ends with its own newest state"] if len(layout.shards) > 1 else []
+    reasons = ["each shard is restored to its own latest state"] if len(layout.shards) > 1 else []
     return Ending(layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_torn(layout)])
 
 
@@ -86,7 +91,7 @@ def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: C
 
 
 def newest_restored_ms(archive: Archive, past: RestoreSource) -> int:
-    """The time of the newest entry or base from which a shard is restored; 0 if none has one. Raises ArchiveDamaged."""
+    """Return the time of the newest entry or base in a restore source, or 0. Raises ArchiveDamaged."""
     for segment in reversed(past.entries):
         if times := [entry_time_ms(payload) for _, payload in _commands_of(archive, segment)]:
             return times[-1]
@@ -97,15 +102,16 @@ def newest_restored_ms(archive: Archive, past: RestoreSource) -> int:
 
 
 def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layout, forks: Forks) -> tuple[Layout, list[str]]:
-    """The layout at the cut, and why it may be inconsistent. A cut can undo a split or a recovery, so each new layout is
-    checked again.
+    """Return the layout at the consistent cut, and the reasons why it may still be inconsistent.
+
+    A cut can undo a split or a recovery, so each new layout is checked again.
     """
     undone: set[ShardId] = set()
     while True:
         orphans, needed = orphans_of(catalog, layout, forks)
         if orphans:
             undone |= orphans
-            catalog.cuts |= {key: LogIndex(0) for key in catalog.lines if key[0] in orphans}  # undoes their own splits too
+            catalog.cuts |= {key: LogIndex(0) for key in catalog.lines if key[0] in orphans}  # this undoes their own splits too
         else:
             trails = _trails(catalog, layout)
             logs = [_log_of(each, layout.pasts[each.shard], trails[each.shard]) for each in layout.shards]
@@ -117,20 +123,22 @@ def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layo
             for shard, end in lowered.items():
                 catalog.cuts |= catalog.cuts_to_end(layout.sources[shard].shard, layout.pasts[shard].lineage, end)
             if catalog.cuts == before:
-                raise ArchiveDamaged(f"shard {min(lowered)} cannot end earlier", object=f"shard {min(lowered)}")
+                raise ArchiveDamaged(
+                    f"shard {min(lowered)} cannot be restored to an earlier entry", object=f"shard {min(lowered)}"
+                )
         layout = arrange(undone)
 
 
 def _forced(cut: Cut, orphans: Iterable[ShardId]) -> Iterator[str]:
-    """Names what a restore includes although it lacks a cause."""
+    """Describe the state that a restore must include even though its cause is missing."""
     for shard in sorted(orphans):
-        yield f"the archive lacks the split that created shard {shard}, but an erasure needs that shard"
+        yield f"the split that created shard {shard} is not archived, but the shard is kept because it contains an erasure"
     for shard, index in sorted(cut.forced.items()):
-        yield f"entry {index} of shard {shard} depends on a missing entry of another shard, but a base or an erasure needs it"
+        yield f"entry {index} of shard {shard} depends on a missing entry of another shard, but a base or erasure requires it"
 
 
 def _cut_after_erasures(archive: Archive, logs: list[Log]) -> Cut:
-    """The newest cut that includes all erasures of histories, and the splits that lead to them."""
+    """Return the newest cut that includes all history erasures and the splits that lead to them."""
     cut = newest_cut(logs, partial(_causes_of, archive))
     floors: dict[ShardId, LogIndex] = {}
     for log in logs:
@@ -153,14 +161,14 @@ def _trails(catalog: Catalog, layout: Layout) -> dict[ShardId, Trail]:
 
 
 def _log_of(shard: Shard, past: RestoreSource, trail: Trail) -> Log:
-    """A shard ends with its log, unless every usable base contains later entries."""
+    """Build a shard's input to the cut. The shard ends with its log, unless every usable base contains later entries."""
     if trail.floor > trail.last:
         return Log(shard.shard, shard.start, past.lineage, trail.entries, past.last, past.last)
     return Log(shard.shard, shard.start, past.lineage, trail.entries, trail.floor, trail.last)
 
 
 def _commands_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex, bytes]]:
-    """The index and payload of each entry with commands."""
+    """Yield the index and payload of each entry that has commands."""
     for run in archive.entries(segment):
         for index, payload in enumerate(run.payloads, run.first_index):
             if payload and payload[0] != SPLIT_MARK:
@@ -175,7 +183,10 @@ def _causes_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex
 
 
 def _left_out(archive: Archive, shard: ShardId, latest: RestoreSource, trail: Trail, last: LogIndex | None) -> LeftOut:
-    """What the cut omits of a shard. last: None if its split is undone. Entries from before a split count for the parent."""
+    """Summarize the entries of a shard that the cut omits. Entries from before a split are attributed to the parent.
+
+    last: the shard's last restored index, or None if its split is undone.
+    """
     inherited = max([each.last for each in trail.entries if each.shard != shard], default=0)
     if last is not None:
         end = max(inherited, last)
@@ -188,9 +199,9 @@ def _left_out(archive: Archive, shard: ShardId, latest: RestoreSource, trail: Tr
 
 
 def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: ClusterMetadata) -> Iterator[LeftOut]:
-    """The commands, or else the bases, of shards that no restore includes, because the archive lacks their split.
+    """Summarize the commands, or else the bases, of shards that cannot be restored because their split is not archived.
 
-    A shard that the map lacks after a later recovery does not count: that recovery has abandoned it.
+    A shard that is absent from the map after a later recovery is skipped, because that recovery abandoned it.
     """
     mapped = set() if metadata.shard_map is None else {each.shard for each in metadata.shard_map.shards}
     recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
@@ -211,7 +222,7 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: Clus
 
 
 def _count_commands(archive: Archive, entries: Iterable[LogSegment]) -> tuple[int, int]:
-    """How many commands these entries have, and the time of the first; 0 if there is none."""
+    """Return the number of commands in these entries and the time of the first, which is 0 if there are none."""
     commands, since_ms = 0, 0
     for segment in entries:
         for _, payload in _commands_of(archive, segment):
@@ -221,13 +232,13 @@ def _count_commands(archive: Archive, entries: Iterable[LogSegment]) -> tuple[in
 
 
 def _torn(layout: Layout) -> Iterator[str]:
-    """Names the shards whose own documents may be restored to different moments."""
+    """Describe the shards whose own documents may be restored to different points in time."""
     for shard in sorted([each.shard for each in layout.shards if layout.pasts[each.shard].is_torn]):
-        yield f"the base of shard {shard} was read while commands ran, and the archived log lacks some of them"
+        yield f"the base of shard {shard} was taken while commands ran, and the archived log is missing some of them"
 
 
 def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]) -> Iterator[str]:
-    """Names the restored entries with unknown causes that are too recent to be harmless."""
+    """Describe the restored entries whose causes are unknown and that are too recent to be harmless."""
     complete = _complete_ms(catalog, layout, left_out)
     oldest = sorted(complete, key=complete.__getitem__)[:2]
     for shard, trail in sorted(_trails(catalog, layout).items()):
@@ -235,13 +246,13 @@ def _unknown_causes(catalog: Catalog, layout: Layout, left_out: Collection[LeftO
         if others_ms is None:
             continue
         if any(UNKNOWN in each.causes and each.time_ms + CLOCK_SKEW_MS > others_ms for each in trail.entries):
-            yield f"shard {shard} has recent messages or link updates that a node of release 0.3 or earlier handled"
+            yield f"shard {shard} has recent messages or link updates from release 0.3 or earlier, whose causes are unknown"
         if _unlogged_ms(layout.pasts[shard], trail) > others_ms:
-            yield f"the base of shard {shard} contains recent entries that the archived log lacks"
+            yield f"the base of shard {shard} contains recent entries that are missing from the archived log"
 
 
 def _unlogged_ms(past: RestoreSource, trail: Trail) -> float:
-    """A time after all restored entries that only a base contains, by any clock; 0 if there are none."""
+    """Return an upper bound, on any clock, for the times of restored entries that only a base contains; 0 if there are none."""
     if past.base is None or not trail.floor:
         return 0
     if past.base.end.through > trail.last or not trail.entries:
@@ -251,7 +262,7 @@ def _unlogged_ms(past: RestoreSource, trail: Trail) -> float:
 
 
 def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]) -> dict[ShardId, float]:
-    """By shard, a time before which all its entries are restored. Leaders report on idle shards several times a day."""
+    """Return, by shard, a time before which all its entries are restored. Leaders report idle shards several times a day."""
     known: dict[ShardId, float] = {each.shard: 0 for each in layout.shards}
     for (shard, _), line in catalog.lines.items():
         if shard in known:
@@ -263,13 +274,13 @@ def _complete_ms(catalog: Catalog, layout: Layout, left_out: Collection[LeftOut]
     for shard in known:
         known[shard] = min(known[shard], catalog.before_gaps.get(layout.sources[shard].shard, known[shard]))
         if (base := layout.pasts[shard].base) is not None and base.end.began_ms:
-            # No allowance for skew here: the shards of a refilled archive begin their bases right after its oldest entries.
+            # No margin for skew here: when an archive is refilled, the shards begin their bases right after its oldest entries.
             known[shard] = max(known[shard], base.end.began_ms + CLOCK_SKEW_MS)
     return known
 
 
 def _day_ms(segment: LogSegment) -> float:
-    """The start of the day on which these entries were shipped."""
+    """Return the start of the day on which a segment was shipped."""
     name = parse_log_name(segment.name)
     assert name is not None, "the catalog uses no other objects"
     return datetime.fromisoformat(name.day).replace(tzinfo=UTC).timestamp() * 1000

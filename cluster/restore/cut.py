@@ -25,14 +25,16 @@ from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN
 
 ReadCauses = Callable[[LogSegment], Iterable[tuple[LogIndex, Sequence[Cause]]]]
-"""Returns the index and the causes of each entry of a stretch, in order."""
+"""A function that returns the index and causes of each entry in a log segment, in order."""
 
 
 class Log(NamedTuple):
-    """The history of one shard, including what it inherited in a split.
+    """One shard's archived log, including the entries that it inherited in a split, as input to the cut.
 
-    start: the shard's first key hash. entries: those that the archive has, in order. floor: the shard cannot end earlier,
-    for example because its oldest usable base contains this entry. last: it cannot end later.
+    start: the shard's first key hash.
+    entries: the archived segments, in order.
+    floor: the lowest index at which the shard can end, for example because its oldest usable base contains that entry.
+    last: the highest index at which it can end.
     """
 
     shard: ShardId
@@ -44,8 +46,11 @@ class Log(NamedTuple):
 
 
 class Cut(NamedTuple):
-    """ends: the last entry of each shard. forced: by shard, the first entry that is included although a cause of it is not,
-    because it is not above the shard's floor. The cut is consistent if there is none.
+    """A cut through the logs of all shards.
+
+    ends: the last included entry of each shard.
+    forced: by shard, the first entry that has a missing cause but is included because it is at or below the shard's floor. The
+    cut is consistent if this is empty.
     """
 
     ends: dict[ShardId, LogIndex]
@@ -53,8 +58,9 @@ class Cut(NamedTuple):
 
 
 def newest_cut(logs: Iterable[Log], read: ReadCauses) -> Cut:
-    """The newest consistent cut through logs that together cover all key hashes. Reads only stretches whose summary has a
-    missing cause, and ignores causes that are unknown.
+    """Return the newest consistent cut through logs that together cover all key hashes.
+
+    Reads only the segments whose summary has a missing cause, and ignores unknown causes.
     """
     frontier = _Frontier(logs)
     moved = True
@@ -69,7 +75,7 @@ def newest_cut(logs: Iterable[Log], read: ReadCauses) -> Cut:
 
 
 class _Frontier:
-    """Where the logs end so far."""
+    """The candidate cut: the current end of each shard's log while `newest_cut` lowers them."""
 
     def __init__(self, logs: Iterable[Log]) -> None:
         self.logs = sorted(logs, key=lambda log: log.start)
@@ -77,12 +83,15 @@ class _Frontier:
         self._starts = [log.start for log in self.logs]
 
     def includes(self, causes: Iterable[Cause]) -> bool:
-        """Whether the cut includes all of these causes that are known."""
+        """Whether the cut includes every known cause in `causes`."""
         return all(cause == UNKNOWN or self._includes(cause) for cause in causes)
 
     def _includes(self, cause: Cause) -> bool:
-        """A split continues the indexes of its parent, so the present owner of the hash decides. A later line includes all
-        causes in earlier ones: the running cluster had lost those that it lacks, and had gone on without them.
+        """Whether the cut includes a cause.
+
+        A child continues the indexes of its parent, so the current owner of the hash decides. A later timeline counts as
+        including all causes in earlier ones, because the running cluster had already lost the missing entries and continued
+        without them.
         """
         owner = self.logs[bisect_right(self._starts, cause.start) - 1]
         end = self.ends[owner.shard]
@@ -92,7 +101,7 @@ class _Frontier:
 def _first_orphan(
     entries: Sequence[LogSegment], after: int, last: int, frontier: _Frontier, read: ReadCauses
 ) -> LogIndex | None:
-    """The first entry in the range after < index <= last that has a cause outside the cut."""
+    """Return the first index with `after < index <= last` whose entry has a cause outside the cut."""
     for segment in entries:
         if segment.causes and segment.last > after and segment.first <= last and not frontier.includes(segment.causes):
             for index, causes in read(segment):

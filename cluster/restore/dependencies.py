@@ -1,14 +1,14 @@
-"""Reads every archived object on which the plan of a restore or a recovery depends, before that plan changes anything.
+"""Reads every archived object on which a restore or recovery plan depends, before the plan changes anything.
 
-    bases, logs     are the plan's sources. If one cannot be read, the plan is void.
-    code            is named by records and commands. A shard would wait for it for ever.
-    packs           have the documents that a base or a SHELVE leaves as stubs.
-    large files     are named by bases and commands. Nodes fetch them later, so a plan can do without them.
+    bases, logs     The plan's sources. If one is unreadable, the plan is invalid.
+    code            Referenced by checkpoints and commands. A shard would wait indefinitely for a missing bundle.
+    packs           Contain the documents for which a base or a SHELVE command leaves only stubs.
+    large files     Referenced by bases and commands. Nodes fetch them later, so a plan can proceed without them.
 
-Only the caller knows which other copies exist, so it decides what a lack of code or of a pack means.
+Only the caller knows which other copies exist, so the caller decides how to handle missing code or a missing pack.
 
-Nodes ship code before the commands that name it. But these do not wait for ever, and earlier releases left the code to the log
-of the system shard, which another node may ship.
+Code can be missing even though nodes ship it before the commands that reference it. Those commands wait only for a limited
+time, and earlier releases shipped code only in the system shard's log, which another node may lead.
 """
 
 from __future__ import annotations
@@ -34,13 +34,14 @@ from cluster.shard.system.program import SYSTEM_CODE
 from cluster.storage.keys import document_of
 
 DOCUMENTS_NAMED = 10
-"""A message names at most so many documents, and counts the others."""
+"""The maximum number of documents that a message lists by name. The rest are counted."""
 
 
 class Load(NamedTuple):
-    """What one shard gets from the archive: a past, or the entries that continue a replica.
+    """The data that one shard loads from the archive.
 
-    keeps: whether a document of that source stays in the shard.
+    source: a complete restore source, or the segments that extend a surviving replica's log.
+    keeps: whether a given document of that source stays in the shard.
     """
 
     shard: ShardId
@@ -49,8 +50,11 @@ class Load(NamedTuple):
 
 
 class LackingCode(NamedTuple):
-    """A bundle that a load needs. problem: why it cannot be used. document: one whose record names it; None if only commands
-    do. since_ms: the time of the first such command.
+    """A bundle that a plan needs and the archive cannot supply.
+
+    problem: why the bundle is unusable.
+    document: a document whose checkpoint references it, or None if only commands do.
+    since_ms: the time of the first such command.
     """
 
     problem: str
@@ -60,12 +64,15 @@ class LackingCode(NamedTuple):
 
 @dataclass(frozen=True)
 class Lacks:
-    """What the archive cannot supply.
+    """The dependencies of a plan that the archive cannot supply.
 
-    problems: what is wrong with an object, by its name; also with bundles and packs that nothing needs. bundles: the
-    hashes of the readable ones. code: the needed bundles that are not among them, by hash. stubs: those whose pack cannot be
-    read. files_unarchived: how many files the commands bring that the archive lacks. A document may have refused them.
-    bases: those that cannot be read. If there is one, the other fields are incomplete. shelves: see `find_lacks`.
+    problems: the fault of each unusable object by name, including bundles and packs that the plan does not need.
+    bundles: the hashes of the readable bundles.
+    code: the needed bundles that are not readable, by hash.
+    stubs: the stubs whose pack is unreadable.
+    files_unarchived: the number of files that commands upload and that are not archived. A document may have refused them.
+    bases: the unreadable bases. If there are any, the other fields are incomplete.
+    shelves: see `find_lacks`.
     """
 
     problems: dict[str, str]
@@ -78,11 +85,12 @@ class Lacks:
 
 
 def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files: Container[str] | None = None) -> Lacks:
-    """Read everything that these loads depend on.
+    """Read every object that these loads depend on, and return the missing or corrupt ones.
 
-    shelves: whether the loads go to the archive's own cluster, which replays SHELVE.
-    files: the large files that count as complete; None to read those that the loads name.
-    Raises ArchiveDamaged if a log object or the end of a base cannot be read, and Unavailable.
+    shelves: whether the data is loaded into the archive's own cluster, which replays SHELVE commands.
+    files: the hashes of the large files to treat as complete, or None to read the files that the loads reference.
+
+    Raises Unavailable, and ArchiveDamaged if a log object or the `end` object of a base is unreadable.
     """
     problems: dict[str, str] = {}
     bundles = frozenset(_readable_bundles(archive, problems))
@@ -117,7 +125,7 @@ def find_lacks(archive: Archive, loads: Sequence[Load], *, shelves: bool, files:
 
 
 def complete_files(archive: Archive, names: Iterable[str], wrong: Callable[[str, ArchiveDamaged], None]) -> dict[str, int]:
-    """Read these pieces of large files. Returns the size of each complete file, by hash. wrong: gets the unreadable ones."""
+    """Read pieces of large files and return the size of each complete file, by hash. Calls `wrong` for unreadable pieces."""
     sizes: dict[str, int] = {}
     here: dict[str, dict[int, int]] = {}
     for name, piece in archive.files(names):
@@ -130,18 +138,18 @@ def complete_files(archive: Archive, names: Iterable[str], wrong: Callable[[str,
 
 
 def listed_files(archive: Archive) -> set[str]:
-    """The hashes of the large files of which the archive lists a piece. Reading them all would prolong an outage."""
+    """Return the hashes of the large files that have a piece in the listing. Reading them all would prolong an outage."""
     return {file.hash for name in archive.names(FILES) if (file := parse_file_name(name))}
 
 
 def note_missing_files(hashes: Sequence[str], problems: dict[str, str]) -> None:
-    """Add one problem for all files that documents name and the archive lacks."""
+    """Record a single problem for all referenced files that are missing from the archive."""
     if hashes:
-        problems[FILES] = f"{len(hashes)} files of more than 256 KiB are missing, or still on their way; documents name them"
+        problems[FILES] = f"{len(hashes)} large files (over 256 KiB) that documents reference are missing or not archived yet"
 
 
 def documents_of(stubs: Iterable[Stub]) -> str:
-    """Names the documents of these stubs, for a message."""
+    """Format the documents of these stubs for a message."""
     names = sorted({str(stub.document) for stub in stubs})
     others = f" and {len(names) - DOCUMENTS_NAMED:,} more" if len(names) > DOCUMENTS_NAMED else ""
     return f"the documents {', '.join(names[:DOCUMENTS_NAMED])}{others}"
@@ -161,7 +169,7 @@ def _readable_bundles(archive: Archive, problems: dict[str, str]) -> Iterator[by
 
 
 def _entries(archive: Archive, loads: Sequence[Load]) -> Iterator[tuple[Load, Run]]:
-    """The entries of all loads, in any order. Each object is read once."""
+    """Yield the entries of all loads in no particular order, reading each object once."""
     wanted: dict[str, list[tuple[Load, LogSegment]]] = {}
     for load in loads:
         for segment in load.source.entries if isinstance(load.source, RestoreSource) else load.source:
@@ -173,10 +181,12 @@ def _entries(archive: Archive, loads: Sequence[Load]) -> Iterator[tuple[Load, Ru
 
 
 class _Needs:
-    """Collects what records and entries refer to.
+    """A collector of the bundles, packs and large files that checkpoints and log entries reference.
 
-    cluster: the id of the cluster if it replays SHELVE, otherwise None. bundles: the code that is available.
-    code: what is not. files: the hashes of the files that commands bring.
+    cluster: the id of the cluster if it replays SHELVE commands, otherwise None.
+    bundles: the hashes of the available bundles.
+    code: the referenced bundles that are not available.
+    files: the hashes of the files that commands upload.
     """
 
     def __init__(self, cluster: str | None, bundles: Container[bytes], problems: dict[str, str]) -> None:
@@ -184,24 +194,24 @@ class _Needs:
         self._bundles = bundles
         self._problems = problems
         self._shelved: list[tuple[Stub, int]] = []
-        """Each with the entry that shelves it; for a stub in a base, the last entry that it contains."""
+        """Each stub with the index that offloads it or, for a stub in a base, the last index that it contains."""
         self._returned: dict[tuple[DocumentId, bytes], int] = {}
-        """By document and chain, the last entry that brings the record back."""
+        """By document and chain hash, the last index that loads the checkpoint again."""
         self.code: dict[bytes, LackingCode] = {}
         self.files: set[str] = set()
 
     @property
     def all_stubs(self) -> list[Stub]:
-        """All that were noted."""
+        """All collected stubs."""
         return [stub for stub, _ in self._shelved]
 
     @property
     def stubs(self) -> list[Stub]:
-        """Those that no later entry brings back."""
+        """The stubs that no later entry replaces with a full checkpoint."""
         return [stub for stub, index in self._shelved if self._returned.get((stub.document, stub.chain), 0) <= index]
 
     def note_entries(self, load: Load, run: Run) -> None:
-        """Note the code, the files and the packs that the commands of these entries name."""
+        """Collect the bundles, files and packs that the commands in `run` reference."""
         self.files.update(files_in(run))
         for index, payload in enumerate(run.payloads, run.first_index):
             if not payload or payload[0] == SPLIT_MARK:
@@ -221,7 +231,7 @@ class _Needs:
                     self._returned[state] = max(index, self._returned.get(state, 0))
 
     def note_record(self, loads: Iterable[Load], document: DocumentId, body: bytes, unreadable: Container[str]) -> None:
-        """Note a record in the base of these loads. To save memory, a stub is left out if its pack is known to be sound."""
+        """Collect the references of a checkpoint in a base. To save memory, skip a stub whose pack is known to be intact."""
         head = decode_head(body)
         if head.alive and head.code_hash not in self._bundles:
             self.code[head.code_hash] = LackingCode(self._problem(head.code_hash), document)

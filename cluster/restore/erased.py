@@ -1,6 +1,6 @@
-"""Leaves out of a restore what was erased after the moment that is restored.
+"""Keeps documents out of a restore if they were erased after its target time.
 
-Erasures are taken from the archived log and from their notes, because the archive can lack either one.
+Erasures are collected from both the archived log and the erasure markers, because either can be missing.
 """
 
 from __future__ import annotations
@@ -26,16 +26,17 @@ from cluster.shardmap.map import Shard
 
 _NONE: Mapping[bytes, int] = MappingProxyType({})
 _NOTHING = LogCommand(CommandKind.SEND, "", "", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, b"")
-"""Stands for a command that is left out, because the places of the others decide on their random numbers. No document has an
-empty name, so nothing comes of it."""
+"""A no-op that replaces an omitted command. The other commands must keep their offsets, which seed their random numbers. No
+document has an empty name, so this command has no effect.
+"""
 
 
 class Erased:
-    """Documents that are left out.
+    """The set of documents that a restore omits because they were erased later.
 
-    lines: by the hash of each erased document (`cluster.archive.erased`), the newest line with an erasure that is not restored.
-    owners: the first key hash of each restored shard, in order, and the line in which it ends. A shard in a later line keeps
-    the document: a recovery has lost that erasure, and the cluster has gone on with the document.
+    lines: by document hash (`cluster.archive.erased`), the newest timeline with an erasure that is not restored.
+    owners: the first key hash and the final timeline of each restored shard, in order. A shard in a later timeline keeps the
+    document, because a recovery lost the erasure and the cluster continued with the document.
     histories: how many of the documents still existed, because only their history was erased.
     """
 
@@ -54,12 +55,12 @@ class Erased:
         return line >= self._owners[bisect_right(self._owners, key_hash(*document), key=itemgetter(0)) - 1][1]
 
     def __len__(self) -> int:
-        """An upper bound, because a note does not show which shard owns its document now."""
+        """An upper bound, because a marker does not show which shard owns its document now."""
         return len(self._lines)
 
 
 def without(run: Run, omitted: Callable[[DocumentId], bool]) -> Run:
-    """These entries without the commands of some documents."""
+    """Return `run` without the commands of the omitted documents."""
     return replace(run, payloads=[_without(payload, omitted) for payload in run.payloads])
 
 
@@ -70,16 +71,17 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
     kept = [_NOTHING if omitted(DocumentId(each.space, each.key)) else each for each in entry.commands]
     if _NOTHING not in kept:
         return payload
-    if entry.commands[0].kind in SHELVES:  # these entries have nothing else, and no random numbers
+    if entry.commands[0].kind in SHELVES:  # such entries contain no other commands and use no random numbers
         kept = [each for each in kept if each is not _NOTHING]
     return encode_entry(replace(entry, commands=kept))
 
 
 def erased_later(archive: Archive, lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> Erased:
-    """What was erased by commands that are not restored. The others erase it again when they are replayed.
+    """Return the documents that were erased by commands that are not restored. Restored erasures simply run again in replay.
 
-    restored: the shards in the order of their hashes. Raises ArchiveDamaged if a note cannot be read and the log lacks its
-    entry: it is unknown then what must not come back.
+    restored: the shards in hash order.
+
+    Raises ArchiveDamaged if a marker is unreadable and its entry is not in the log, because the document is then unknown.
     """
     pasts = {shard.shard: past for shard, past in restored}
     oldest = min([past.lineage.line for past in pasts.values()], default=0)
@@ -92,18 +94,19 @@ def erased_later(archive: Archive, lines: LogLineages, restored: Sequence[tuple[
 
 
 def last_history_erasure(entries: Iterable[LogSegment]) -> LogIndex | None:
-    """The last of these entries that erased only the history of a document. A restore that ends before it must omit the whole
-    document, although the document still exists.
+    """Return the last of these entries that erased only a document's history.
+
+    A restore that ends before that entry must omit the whole document, even though the document still exists.
     """
     found = [each.entry for part in entries for each in part.erasures if each.history and part.first <= each.entry <= part.last]
     return max(found, default=None)
 
 
 def lost_erasures(archive: Archive, lines: LogLineages, is_kept: Callable[[ErasedName], bool]) -> dict[ErasedName, bytes]:
-    """The erasures in notes or in the log that are not kept, each with the hash of its document. Raises ArchiveDamaged.
+    """Return the archived erasures that are not kept, each with the hash of its document. Raises ArchiveDamaged.
 
-    After a recovery a shard ships entries again, in its new line. They may be those of its parent. So one erasure can have
-    several names, which share the entry, the offset and the hash. It is kept if one of them is.
+    After a recovery, a shard ships entries again in its new timeline, possibly including its parent's. One erasure can
+    therefore have several names with the same index, offset and hash. It is kept if any of them is.
     """
     hashes = {note: hash_of(archive.cluster, erasure.document) for note, erasure in _logged(lines).items()}
     named = {name: note for name in archive.names(ERASED) if (note := parse_erased_name(name)) and note not in hashes}
@@ -117,16 +120,16 @@ def lost_erasures(archive: Archive, lines: LogLineages, is_kept: Callable[[Erase
 
 
 def _logged(lines: LogLineages) -> dict[ErasedName, Erasure]:
-    """The erasures in the archived entries, by the names of their notes."""
+    """Return the erasures in the archived log, keyed by the names of their markers."""
     segments = [segment for line in lines.values() for segment in line.segments]
     return {ErasedName(part.shard, part.line, each.entry, each.offset): each for part in segments for each in part.erasures}
 
 
 def _is_restored(erased: ErasedName, past: RestoreSource | None) -> bool:
-    """Whether the entry that erased a document is among those from which its shard is restored, or in its base.
+    """Whether the entry that erased a document is included in its shard's restore source, as an entry or in the base.
 
-    Both may belong to a later line than the entry: then they have what the shard had when it was recovered. Entries that a
-    later line has shipped again do not.
+    A base or entry of a later timeline counts, because it includes the shard's state at the recovery. An older entry that a
+    later timeline merely shipped again does not.
     """
     if past is None:
         return False

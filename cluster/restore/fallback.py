@@ -1,10 +1,11 @@
-"""Excludes the bases that a plan cannot use, so that the next plan begins with an older base, or with the first entry.
+"""Excludes the bases that a plan cannot use, so that the next plan starts at an older base or at the first entry.
 
-A restore, `moot backup verify` and a recovery all repeat the same steps: plan, read what the plan depends on, and exclude,
-until nothing more is excluded. An excluded base stays in the catalog, because its end still shows which range its shard had.
+A restore, `moot backup verify` and a recovery all run the same loop until nothing more is excluded: plan, read the plan's
+dependencies, exclude. An excluded base stays in the catalog, because its `end` object still shows the shard's hash range.
 
-Falling back never loses entries unnoticed. A damaged base counts among the problems, so `cluster.restore.unreadable` compares
-it with the end of the next plan. A base that only lacks packs is excluded only if an older source reaches the same entry.
+Falling back never loses entries silently. A corrupt base is listed among the problems, so `cluster.restore.unreadable` compares
+it with the end of the next plan. A base whose only fault is missing packs is excluded only if an older source reaches the same
+entry.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from cluster.restore.restore_source import Base, RestoreSource, older_pasts
 
 
 def exclude_damaged(archive: Archive, catalog: Catalog, bases: Iterable[Base]) -> None:
-    """Read these bases, and exclude those that are damaged. Raises Unavailable."""
+    """Read these bases and exclude the corrupt ones. Raises Unavailable."""
     for base in bases:
         for name, records in archive.records(base):
             if isinstance(records, ArchiveDamaged):
@@ -27,9 +28,9 @@ def exclude_damaged(archive: Archive, catalog: Catalog, bases: Iterable[Base]) -
 
 
 def fall_back(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: Lacks) -> bool:
-    """Exclude the bases of these loads that are damaged, or that lose more documents with their packs than an older source.
+    """Exclude each base that is corrupt, or that loses more documents to unreadable packs than an older source does.
 
-    Returns whether there were any. Then the caller must plan again. Raises ArchiveDamaged and Unavailable.
+    Returns whether any base was excluded, in which case the caller must plan again. Raises ArchiveDamaged and Unavailable.
     """
     excluded = lacks.bases or [base for load in loads for base in _worse_bases(archive, catalog, load, lacks)]
     for base in excluded:
@@ -40,7 +41,7 @@ def fall_back(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: 
 
 
 def _worse_bases(archive: Archive, catalog: Catalog, load: Load, lacks: Lacks) -> list[Base]:
-    """The bases of a load that are newer than the first source that loses fewer documents; empty if there is no such source."""
+    """Return the bases of a load that are newer than the first source that loses fewer documents, if there is such a source."""
     lost = {stub.document for stub in lacks.stubs if stub.shard == load.shard}
     if not lost or not isinstance(load.source, RestoreSource) or load.source.base is None:
         return []

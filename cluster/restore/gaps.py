@@ -1,9 +1,9 @@
-"""Ends shards before the gaps that no base makes up for (`moot backup restore --before-gaps`).
+"""Ends shards before log gaps that no later base covers (`moot backup restore --before-gaps`).
 
-The entries after a gap arrive before the next base does. If the cluster is lost in between, they hide a state that could be
-restored a moment earlier. `--at` may not reach that state: shards have their gaps at different times.
+The entries after a gap reach the archive before the next base does. If the cluster is lost in between, they hide a state that
+was restorable a moment earlier. `--at` cannot always select that state, because shards have their gaps at different times.
 
-One kind of gap needs no flag: that between a line and the first base of the next (`end_before_lone_bases`).
+One kind of gap needs no flag: the gap between a timeline and the first base of the next (`end_before_lone_bases`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from cluster.restore.sources import ArchivedRanges
 
 
 def end_system_before_gap(catalog: Catalog) -> None:
-    """Lower the cuts of the system shard to its newest complete past, if it has a gap."""
+    """If the system shard has a gap, lower its cuts to its newest complete restore source."""
     if SYSTEM_SHARD not in catalog.pasts()[0]:
         pasts = _earlier(catalog, SYSTEM_SHARD)
         if (past := max(pasts, key=_place, default=None)) is not None:
@@ -32,10 +32,10 @@ def end_system_before_gap(catalog: Catalog) -> None:
 
 
 def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> None:
-    """End shards in their previous lines if that gives every hash a source, and the new lines have nothing but bases.
+    """End shards in their previous timeline if the new one consists only of bases, and doing so gives every hash a source.
 
-    Such a base may be from after a split of which the archive has nothing else. Without it, the archive is what it was before
-    the base arrived. That includes the children whose splits the new line has abandoned.
+    Such a base may follow a split that is otherwise absent from the archive. Ignoring the base returns the archive to its state
+    before the base arrived, including the children whose splits the new timeline abandoned.
     """
     cuts = dict(catalog.cuts)
     ended: list[ShardId] = []
@@ -59,13 +59,14 @@ def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> None:
 def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
     """Lower the cuts until every hash has the newest complete source that a recovery would choose. Raises ArchiveDamaged.
 
-    A shard without a gap ends earlier too if only its past has the documents of a child. That undoes its later splits, so the
-    sources are chosen again. A child with a base stays, as it did before its split arrived (`cluster.restore.orphans`).
+    A shard without a gap also ends earlier if it is the only source for a child's documents. That undoes its later splits, so
+    the sources are chosen again. A child with a base is kept, as it was before its split was archived
+    (`cluster.restore.orphans`).
     """
     cuts = None
     while cuts != catalog.cuts:
         cuts, newest = dict(catalog.cuts), catalog.pasts()[0]
-        # If a split lies in a gap, only a base shows the child. That base may precede a gap too.
+        # If a split lies in a gap, only a base reveals the child. That base may precede a gap too.
         gapped = [shard for shard in map(ShardId, catalog.shards) if shard not in newest and shard not in catalog.divisions]
         based = {
             shard: past for shard in gapped for past in sorted(_earlier(catalog, shard), key=_place) if past.base is not None
@@ -84,7 +85,7 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
 
 
 def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[RestoreSource]:
-    """The pasts that a shard has at lower cuts."""
+    """Yield the restore sources that a shard has at lower cuts."""
     for past in earlier_pasts(catalog.lines, catalog.divisions, shard):
         cuts = ChainMap(catalog.cuts_to_end(shard, past.lineage, past.last), catalog.cuts)
         with suppress(ArchiveDamaged):
@@ -98,7 +99,7 @@ def _place(past: RestoreSource) -> tuple[int, int]:
 def _end_with(catalog: Catalog, shard: ShardId, past: RestoreSource) -> None:
     children = sorted(catalog.splits)
     catalog.cuts |= catalog.cuts_to_end(shard, past.lineage, past.last)
-    for child in children:  # a parent comes before its children
+    for child in children:  # a parent sorts before its children
         if any(line.sources for line in catalog.lines.of(child).values()):
             catalog.disregard_cut_splits(child)
     catalog.before_gaps[shard] = min(past.time_ms, catalog.before_gaps.get(shard, past.time_ms))

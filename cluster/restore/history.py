@@ -1,14 +1,14 @@
-"""Reads old commands of one document, which nodes have deleted from their disks, from the archive.
+"""Reads a document's old commands from the archive, after the nodes have deleted them from their disks.
 
-A node's history begins somewhere. The objects that join up to there are one history with it, whichever nodes wrote them:
+Objects that connect to the start of a node's own history form one history with it, whichever nodes wrote them:
 
     n1   1 ────── 40 ────── 90
     n2   1 ─────────── 60 ─────────── 120
     this node's disk                110 ──── 150
 
-Objects before a gap are left out: nobody could run the commands behind it. An erasure leaves such a gap.
+Objects before a gap are ignored, because replay cannot cross the gap. An erasure leaves such a gap.
 
-Of a document that nobody uses, even the last row may be in the archive alone: in the pack that has its record.
+For a cold document, even the last history row may exist only in the archive, in the pack that holds its checkpoint.
 """
 
 from __future__ import annotations
@@ -28,12 +28,16 @@ from cluster.storage.keys import record_name
 from cluster.storage.memory import MemoryEngine
 
 OBJECTS_MAX: Final = 4
-"""Objects that are read for one page."""
+"""The maximum number of objects to read for one page."""
 
 
 class OlderPage(NamedTuple):
-    """epochs: those of which the archive has commands, in order. earliest: the first index of the epoch that was asked for; 0
-    if there is none. rows: of that epoch, in order; the first has the command that was asked for. record: see `first_record`.
+    """One page of a document's archived command history.
+
+    epochs: the epochs that have archived commands, in order.
+    earliest: the first archived index of the requested epoch, or 0 if there is none.
+    rows: history rows of that epoch, in order. The first contains the requested command.
+    record: the checkpoint at which the archived history starts, if the page starts there too; otherwise empty.
     """
 
     epochs: list[int]
@@ -46,7 +50,7 @@ NOTHING_OLDER: Final = OlderPage([], 0, [], b"")
 
 
 def joined(names: list[HistoryName], until: Place) -> list[HistoryName]:
-    """The objects that lead up to a position without a gap, in order, without those that others contain."""
+    """Return the objects that lead up to `until` without a gap, in order, skipping those that others contain."""
     chain: list[HistoryName] = []
     for name in sorted(names, key=lambda each: (each.start, [-part for part in each.until])):
         if name.start >= until:
@@ -61,10 +65,11 @@ def joined(names: list[HistoryName], until: Place) -> list[HistoryName]:
 def read_older(
     cluster: str, document: DocumentId, own: StoredCommands, epoch: int, first: int, limit: int, objects: Objects
 ) -> OlderPage:
-    """Some commands of an epoch from the index `first` on, 0 for the earliest. own: the first value that the asking node
-    has itself. The page may end early: then there are more behind it.
+    """Read up to about `limit` commands of an epoch, starting at index `first`, or at the earliest index if that is 0.
 
-    Raises ArchiveDamaged, and Unavailable.
+    own: the first history row on the calling node's own disk.
+
+    A page may end early even though more commands follow. Raises ArchiveDamaged and Unavailable.
     """
     if not is_cut(own.body):
         return NOTHING_OLDER
@@ -80,7 +85,7 @@ def read_older(
     for name, behind in zip(there, [*[each.start for each in there[1:]], until], strict=False):
         if wanted < end and read < OBJECTS_MAX and (epoch, wanted) < min(name.until, behind):
             content = decode_history(str(name), objects.read(str(name)), cluster)
-            # Where objects overlap, the later one counts: the earlier one may end with commands that were abandoned.
+            # Where objects overlap, the later one wins, because the earlier one may end with abandoned commands.
             rows += [row for row in content if row[0] + row[1] > wanted and (epoch, row[0]) < behind]
             wanted = rows[-1][0] + rows[-1][1] if rows else end
             read += 1
@@ -90,14 +95,15 @@ def read_older(
 
 
 def read_packed(cluster: str, document: DocumentId, pack: str, objects: Objects) -> HistoryStore:
-    """The history that a document will have when its record comes back from this pack: the last row. Raises ArchiveDamaged, and
-    Unavailable.
+    """Return the history that a cold document will have once it is loaded from `pack`, which is just its last row.
+
+    Raises ArchiveDamaged and Unavailable.
     """
     records, rows = decode_pack(pack, objects.read(pack), cluster)
     name = record_name(document)
     row = next((StoredCommands(*row[1:]) for row in rows if row[0] == name), None)
     if row is None:
-        raise ArchiveDamaged(f"{pack} does not have the last command of {document}", object=pack)
+        raise ArchiveDamaged(f"{pack} does not contain the last command of {document}", object=pack)
     engine, batch = MemoryEngine(), Batch()
     history = HistoryStore(engine, ShardId(0))
     history.append(batch, document, row.epoch, row.first_index, row.count, returned(row, dict(records)[name]))

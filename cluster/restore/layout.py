@@ -1,11 +1,11 @@
-"""The shards of a restored cluster. The planner of a recovery chooses their sources: a restore is the case without survivors.
+"""Chooses the shards of a restored cluster. It uses the recovery planner, because a restore is a recovery without survivors.
 
-The logs say how shards were split. The system shard hears of a split a little later, and logs and bases reach the archive in
-any order. So the archived map may lack a split, or have one of which the archive has nothing else.
+The logs record how shards were split. The system shard records a split slightly later, and logs and bases reach the archive in
+any order. The archived shard map may therefore miss a split, or contain one that is otherwise absent from the archive.
 
-A restore differs from a recovery in two ways. It accepts no empty range, and no source that ends before a gap unless
-`cluster.restore.gaps` has cut it there. And it undoes a split whose child comes from the parent's history, because no running
-node knows that child.
+A restore differs from a recovery in two ways. First, it accepts neither an empty range nor a source that ends before a gap,
+unless `cluster.restore.gaps` has cut the source there. Second, it undoes a split if the child would be loaded from the parent's
+history, because no running node knows that child.
 """
 
 from __future__ import annotations
@@ -30,8 +30,10 @@ from cluster.shardmap.map import MapState, Shard
 
 
 class Layout(NamedTuple):
-    """The shards of a restored cluster. pasts: what each is restored from. sources: the history that each past belongs to,
-    which may be that of an ancestor.
+    """The shards of a restored cluster and their sources.
+
+    pasts: the restore source of each shard.
+    sources: the archived history to which each restore source belongs, which may be an ancestor's.
     """
 
     shard_map: MapState
@@ -40,12 +42,12 @@ class Layout(NamedTuple):
 
     @property
     def shards(self) -> list[Shard]:
-        """All shards but the system shard, in the order of their hashes."""
+        """All shards except the system shard, in hash order."""
         return [each for each in self.shard_map.shards if each.shard != SYSTEM_SHARD]
 
 
 def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]) -> Layout:
-    """The layout at the catalog's present cuts. undone: shards whose splits are left out. Raises ArchiveDamaged."""
+    """Return the layout at the catalog's current cuts, without the shards in `undone`. Raises ArchiveDamaged."""
     decided = system.metadata.shard_map
     assert decided is not None, "replay_decisions has found one"
     newest, missing = catalog.pasts()
@@ -55,7 +57,7 @@ def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]
     shards: list[Shard] = []
     for each in ranges:
         if each.archived is None:
-            why = missing.get(each.shard, f"the archive lacks the documents of the hashes {each.start:08x}-{each.end - 1:08x}")
+            why = missing.get(each.shard, f"the archive has no source for the hashes {each.start:08x}-{each.end - 1:08x}")
             raise ArchiveDamaged(why, object=f"shard {each.shard}")
         if shards and sources[shards[-1].shard].shard == each.archived.shard:
             shards[-1] = replace(shards[-1], end=each.end)
@@ -69,11 +71,14 @@ def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]
 def choose_sources(
     catalog: Catalog, system: SystemDocument, newest: Mapping[ShardId, RestoreSource]
 ) -> tuple[list[ShardRecovery], dict[ArchivedHistory, RestoreSource]]:
-    """All hash ranges in their order, also those without a source, and the past of each history. newest: the pasts of the
-    usable shards. Raises ArchiveDamaged.
+    """Return all hash ranges in order, including those without a source, and the restore source of each history.
+
+    newest: the newest restore source of each usable shard.
+
+    Raises ArchiveDamaged.
     """
     starts = starts_of(catalog, system.metadata, newest)
-    abandoned = catalog.divisions.keys() - starts.keys()  # a recovery has lost their splits
+    abandoned = catalog.divisions.keys() - starts.keys()  # a recovery lost their splits
     ranges = ArchivedRanges(catalog, system.ranges)
     pasts = dict(
         each for shard in newest if shard not in abandoned for each in _without_gap(catalog, ranges, shard, newest[shard])
@@ -82,10 +87,12 @@ def choose_sources(
 
 
 def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, int]:
-    """The first hash of each shard that the map, a split in the logs, or its own base shows. pasts: of the usable shards.
+    """Return the first hash of each shard that is known from the map, from a logged split or from its own base.
 
-    A split does not count if the map lacks its parent, because a recovery has lost that one too. Raises ArchiveDamaged if the
-    map and the logs disagree.
+    pasts: the restore sources of the usable shards.
+
+    A split is ignored if its parent is not in the map, because a recovery lost the parent too. Raises ArchiveDamaged if the map
+    and the logs disagree.
     """
     assert metadata.shard_map is not None, "replay_decisions has found one"
     starts = {each.shard: each.start for each in metadata.shard_map.shards}
@@ -95,7 +102,7 @@ def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardI
         if child in splits and splits[child].shard in starts:
             owner = owners.setdefault(splits[child].split.at, child)
             if owner != child:
-                what = f"shards {owner} and {child} begin at the same hash: the archive lacks the end of a recovery"
+                what = f"shards {owner} and {child} start at the same hash: a recovery is only partly archived"
                 raise ArchiveDamaged(what, object=f"shard {child}")
             starts[child] = splits[child].split.at
         elif child not in catalog.divisions and (base := pasts[child].base) is not None and base.end.start not in owners:
@@ -106,13 +113,13 @@ def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardI
 
 
 def _may_be_abandoned(catalog: Catalog, metadata: ClusterMetadata, child: RestoreSource, parent: ShardId) -> bool:
-    """Whether a recovery may have lost the split of a child that no archived log announces.
+    """Whether a recovery may have lost the split of a child that appears in no archived log.
 
-    A recovery counts only if the parent is restored in its line. In an earlier line, the parent may end before entries that the
-    recovery has kept, and that only the child's base contains.
+    A recovery counts only if the parent is restored in its timeline. In an earlier timeline, the parent may end before entries
+    that the recovery kept and that only the child's base contains.
     """
     lineage = lineage_at(catalog.lines, catalog.divisions, parent, catalog.cuts) or UNFORKED
-    # Releases up to 0.3 count their lines, so the numbers of two shards may not show which is later.
+    # Releases up to 0.3 number timelines consecutively per shard, so the numbers of two shards may not show which is later.
     later = [row for each in metadata.recoveries if child.time_ms <= each.at_ms for row in each.shards]
     return child.lineage.line < lineage.line or any(row.last_index + 1 in lineage.forks for row in later)
 
@@ -120,8 +127,9 @@ def _may_be_abandoned(catalog: Catalog, metadata: ClusterMetadata, child: Restor
 def _without_gap(
     catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, newest: RestoreSource
 ) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
-    """The histories of a shard that have all its archived entries. A base that arrived before them may be from after a split,
-    and then an older one has more hashes.
+    """Yield the histories of a shard that include all its archived entries.
+
+    A base that was archived ahead of its entries may follow a split, in which case an older base covers more hashes.
     """
     line = catalog.lines.get((shard, newest.lineage.line))
     logged = max([each.last for each in line.segments], default=0) if line is not None else newest.last
@@ -131,7 +139,7 @@ def _without_gap(
 
 
 def _map_of(decided: MapState, shards: list[Shard]) -> MapState:
-    """The map with these shards. Each keeps its epoch, or gets the next one if its range has changed."""
+    """Return the shard map for these shards. A shard's epoch increases only if its range has changed."""
     before = {each.shard: each for each in decided.shards}
     after = [decided.shards[0]]
     for each in shards:

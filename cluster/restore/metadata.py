@@ -1,7 +1,7 @@
-"""The cluster's decisions, as the archive has them and as the restored cluster begins with them.
+"""Replays the archived cluster metadata and adapts it for the restored cluster.
 
-The system document is replayed here, not by the restored node: the node needs the shard map before it can replay anything.
-Spaces and their code, access and isolated commands are as they were. Nodes are not: there is one, whichever others there were.
+The system document is replayed here, because the restored node needs the shard map before it can replay anything. Spaces, code,
+access control and isolated commands are preserved. All old nodes are replaced by the single restored node.
 """
 
 from __future__ import annotations
@@ -45,30 +45,32 @@ from cluster.storage.memory import MemoryEngine
 from cluster.storage.records import RecordStore
 
 REPLICA = ReplicaId(1)
-"""The only replica of each shard. No node of the old cluster can speak to the restored one, so ids begin again."""
+"""The only replica of each shard. Replica ids can restart, because no old node can communicate with the restored cluster."""
 MEMORY_BYTES = 1 << 30
 
 
 class _Unmarked:
-    """Nobody looks for commands that end this process: the system document runs no authors' code."""
+    """A no-op `RunningMarker`. The system document runs no user code, so there are no crashing commands to track."""
 
     def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
-        """See RunningMarker."""
+        """Do nothing."""
 
     def clear(self) -> None:
-        """See RunningMarker."""
+        """Do nothing."""
 
     def suspected(self, shard: int, index: int) -> int | None:
-        """See RunningMarker."""
+        """Report that no command is suspected."""
         return None
 
 
 @dataclass
 class SystemDocument:
-    """live: the document at the end of the archive. time_ms: the time of the system shard there.
+    """The system document as replayed from the archive, with the code and hash ranges that the replay encountered.
 
-    bundles: code that was deployed in the replayed part, and parts of code, by hash.
-    ranges: the first range of each shard in the replayed part, which is its widest.
+    live: the document at the end of the replay.
+    time_ms: the system shard's time at that point.
+    bundles: the bundles and bundle chunks that the replayed entries deployed, by hash.
+    ranges: the first, and therefore widest, hash range of each shard during the replay.
     """
 
     live: LiveDocument
@@ -78,18 +80,18 @@ class SystemDocument:
 
     @property
     def metadata(self) -> ClusterMetadata:
-        """What the document holds; nothing if it was never created."""
+        """The cluster metadata in the document; empty if the document was never created."""
         return self.live.instance.metadata if isinstance(self.live.instance, SystemInstance) else ClusterMetadata()
 
     def record(self, metadata: ClusterMetadata, lineage: Lineage) -> bytes:
-        """The record of the document with other decisions, in the present line of its shard."""
+        """Replace the document's metadata, and return its checkpoint in the current timeline of `lineage`."""
         assert isinstance(self.live.instance, SystemInstance), "replay_decisions has found it alive"
         self.live.instance.metadata = metadata
         raise_epoch(self.live, lineage)
         return self.live.record()
 
     def note(self, archive: Archive, before: MapState | None) -> None:
-        """Note what an entry has added. before: the map before it."""
+        """Record the bundles and shards that the last applied entry added. `before` is the shard map before that entry."""
         instance, after = self.live.instance, self.metadata.shard_map
         if isinstance(instance, SystemInstance) and instance.new_bundles:
             for code_hash, bundle in instance.new_bundles:
@@ -101,7 +103,7 @@ class SystemDocument:
             self.ranges = {each.shard: (each.start, each.end) for each in after.shards} | self.ranges
 
     def _part(self, archive: Archive, part: bytes) -> bytes:
-        """A part of a bundle; empty if it cannot be read. One from before the base has an object of its own."""
+        """Return a chunk of a bundle, or empty bytes if it is unreadable. A chunk from before the base has its own object."""
         if part in self.bundles:
             return self.bundles[part]
         ((_, stored),) = archive.bundles([code_name(part)])
@@ -109,7 +111,7 @@ class SystemDocument:
 
 
 def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
-    """Replay the system shard. Raises ArchiveDamaged, also if the cluster had not decided anything yet."""
+    """Replay the system shard. Raises ArchiveDamaged if it is unreadable or ends before the cluster had a shard map."""
     engine, loader, turn = MemoryEngine(), BundleLoader(), ReadyBuilder()
     records = RecordStore(engine, SYSTEM_SHARD)
     if past.base is not None:
@@ -142,7 +144,7 @@ def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
             engine.write(turn.take().batch)
     found.time_ms = max(applier.now_ms, past.base.end.now_ms if past.base is not None else 0)
     if found.metadata.shard_map is None:
-        raise ArchiveDamaged("the archive ends before its cluster had decided anything", object=f"shard {SYSTEM_SHARD}")
+        raise ArchiveDamaged("the archive ends before the cluster had a shard map", object=f"shard {SYSTEM_SHARD}")
     return found
 
 
@@ -156,11 +158,11 @@ def restored_metadata(
     *,
     has_files: bool,
 ) -> ClusterMetadata:
-    """What the restored cluster begins with: as after a recovery in which `node` alone survived, under the map `shard_map`.
+    """Return the initial metadata of the restored cluster, as after a recovery in which only `node` survived.
+
     has_files: whether the archive has large files.
 
-    Old nodes are not even remembered as removed, so their names can be used again. None of them can take part, because they
-    know another id of the cluster.
+    Old nodes are not even recorded as removed, so their names can be reused. They cannot join, because the cluster id differs.
     """
     ends = {each.shard: pasts[each.shard].last for each in shard_map.shards}
     rows = tuple([Row(shard, node.node, REPLICA, end, end) for shard, end in ends.items()])
@@ -184,7 +186,7 @@ def restored_metadata(
 
 
 def _inherited(isolated: tuple[Isolated, ...], pasts: Mapping[ShardId, RestoreSource]) -> Iterator[Isolated]:
-    """Isolated commands that other shards replay too, because their logs begin with that one's."""
+    """Yield copies of the isolated commands for the child shards that replay them from a parent's log."""
     for shard, past in pasts.items():
         for segment in past.entries:
             if segment.shard != shard:

@@ -1,9 +1,10 @@
-"""Shards whose split the archive lacks. Their parents end earlier, so they contain entries that no archived log shows.
+"""Finds orphans: shards whose split is missing from the archive.
 
-A consistent restore undoes such a split, with two exceptions:
+The parent's archived log ends before the split, so an orphan contains the effects of entries that are in no archived log. A
+consistent restore undoes such a split, with two exceptions:
 
-- A recovery has continued both parent and child. The running cluster has then lost the same entries, and gone on without them.
-- The child has erased the history of a document. The parent's copy has that history, so the whole document would be omitted.
+- Both parent and child were recovered. The running cluster then lost the same entries and continued without them.
+- The child erased a document's history. The parent's copy still has that history, so the whole document would be omitted.
 """
 
 from __future__ import annotations
@@ -20,16 +21,16 @@ from cluster.restore.restore_source import LogSegment
 from cluster.shardmap.recoveries import Recovery
 
 Forks = Container[tuple[ShardId, LogIndex]]
-"""The shards that were recovered, each with the entry at which its new line began."""
+"""The recovered shards, each with the first index of its new timeline."""
 
 
 def recorded_forks(recoveries: Iterable[Recovery]) -> Forks:
-    """The forks of these recoveries."""
+    """Return the forks of these recoveries."""
     return {(row.shard, LogIndex(row.last_index + 1)) for recovery in recoveries for row in recovery.shards}
 
 
 def orphans_of(catalog: Catalog, layout: Layout, forks: Forks) -> tuple[set[ShardId], set[ShardId]]:
-    """The shards whose splits are to be undone, and those that an erasure needs."""
+    """Return the orphans whose splits must be undone, and the orphans that must stay because of an erasure."""
     undone: set[ShardId] = set()
     needed: set[ShardId] = set()
     for parent, child in pairwise(layout.shards):
@@ -44,13 +45,13 @@ def orphans_of(catalog: Catalog, layout: Layout, forks: Forks) -> tuple[set[Shar
 
 
 def _existed_at_recovery(child: ShardId, parent: Lineage, own: Lineage, forks: Forks) -> bool:
-    """Whether a child is older than the present line of its parent. A younger one has inherited that line."""
+    """Whether a child is older than its parent's current timeline. A younger child inherited that timeline."""
     fork = dict(zip(own.numbers, own.forks, strict=True)).get(parent.line)
     return fork is None or (child, fork) in forks
 
 
 def _entries_since_split(catalog: Catalog, layout: Layout, orphan: ShardId) -> Iterator[LogSegment]:
-    """The restored entries of a shard and its descendants, including those that a base contains."""
+    """Yield the restored entries of a shard and its descendants, including entries that a base contains."""
     family = {orphan}
     for each in layout.shards:  # a parent has lower hashes than its children
         if each.shard == orphan or any(division.shard in family for division in catalog.divisions.get(each.shard, ())):

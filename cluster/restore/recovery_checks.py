@@ -1,7 +1,7 @@
-"""Decides what it means for a recovery that the archive lacks something (`cluster.restore.dependencies`).
+"""Decides how a recovery handles objects that the archive cannot supply (`cluster.restore.dependencies`).
 
-A recovery is refused if it would make things worse: if it would replace a replica's document by a stub whose pack cannot be
-read, or give a shard commands that no node can run. A loss that is already a fact is only reported in the plan.
+A recovery is rejected if it would cause additional harm: by replacing a replica's document with a stub whose pack is
+unreadable, or by giving a shard commands that no node can run. A loss that has already happened is only reported in the plan.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from cluster.restore.survivors import ArchiveSource
 from cluster.restore.unreadable import Unreadable
 from cluster.shardmap.hashing import key_hash
 
-_WITHOUT_ARCHIVE = "recover without --archive, and keep only what the survivors have"
+_WITHOUT_ARCHIVE = "recover without --archive to keep only the survivors' data"
 
 
 def loads_of(source: ArchiveSource, plan: RecoveryPlan) -> list[Load]:
-    """What each shard gets from the archive. A shard that a survivor splits off again gets its share of that one's entries."""
+    """Return each shard's load from the archive. A shard that a survivor splits off again shares that survivor's entries."""
     loaded = [each for each in plan.shards if each.archived and each.origin is not Origin.PARENT]
     missing = {each.shard: source.missing(each) for each in loaded}
     loads = [Load(each.shard, missing[each.shard], partial(_owns, each)) for each in loaded]
@@ -39,7 +39,7 @@ def loads_of(source: ArchiveSource, plan: RecoveryPlan) -> list[Load]:
 
 
 def check_code(lacks: Lacks, held: Container[bytes]) -> None:
-    """Raise ArchiveDamaged if the plan needs a bundle that neither the archive nor a survivor has. held: what those have."""
+    """Raise ArchiveDamaged if the plan needs a bundle that is neither in the archive nor `held` by a survivor."""
     for code_hash, lacking in sorted(lacks.code.items()):
         if code_hash not in held:
             raise ArchiveDamaged(
@@ -50,49 +50,49 @@ def check_code(lacks: Lacks, held: Container[bytes]) -> None:
 
 
 def endangered_documents(plan: RecoveryPlan, lacks: Lacks) -> Iterator[Unreadable]:
-    """For each shard, an unreadable pack that would take the place of documents that a survivor may still have."""
+    """Yield, for each shard, an unreadable pack whose stubs would replace documents that a survivor may still have."""
     for order in plan.shards:
         stubs = _stubs_of(order, lacks)
         if stubs and order.has_replica:
             yield Unreadable(
                 stubs[0].pack,
-                f"the archive would replace {documents_of(stubs)} in shard {order.shard} by stubs, and a survivor may have "
+                f"the archive would replace {documents_of(stubs)} in shard {order.shard} with stubs, but a survivor may have "
                 f"the last copy: {lacks.problems[stubs[0].pack]}",
             )
 
 
 def refuse_unreadable(kinds: Iterable[Iterator[Unreadable]], objects: int) -> None:
-    """Raise ArchiveDamaged with the first loss of each kind, because one flag accepts them all.
+    """Raise ArchiveDamaged if there are losses. The message names the first of each kind, because one flag accepts them all.
 
-    objects: how many have a problem.
+    objects: the number of unusable objects.
     """
     found = [first for kind in kinds for first in islice(kind, 1)]
     if found:
         raise ArchiveDamaged(
             f"{'. Also, '.join(each.reason for each in found)}. Repair the archive; or {_WITHOUT_ARCHIVE}; or add "
-            f"--skip-unreadable to give up what cannot be read (objects: {objects})",
+            f"--skip-unreadable to give up the unreadable data (objects: {objects})",
             object=found[0].name,
         )
 
 
 def cautioned(plan: RecoveryPlan, loads: Iterable[Load], lacks: Lacks) -> RecoveryPlan:
-    """The plan with a caution for each shard whose base is torn, or that loses documents with their packs."""
+    """Return the plan with a warning for each shard whose base is torn, or that loses documents to unreadable packs."""
     torn = {each.shard for each in loads if isinstance(each.source, RestoreSource) and each.source.is_torn}
     shards = []
     for order in plan.shards:
         cautions = []
         if order.shard in torn:
             cautions.append(
-                "its base was read while commands ran, and the archived log lacks some of them: its documents may disagree"
+                "its base was taken while commands ran, and the archived log misses some of them: its documents may disagree"
             )
         if stubs := _stubs_of(order, lacks):
-            cautions.append(f"{documents_of(stubs)} cannot be used until their packs are back in the archive")
+            cautions.append(f"{documents_of(stubs)} are unavailable until their packs are copied back into the archive")
         shards.append(order.warned("; ".join(cautions)))
     return replace(plan, shards=tuple(shards))
 
 
 def _owns(order: ShardRecovery, document: DocumentId) -> bool:
-    """A plan without ranges has the end 0."""
+    """Whether a document is in the shard's range. In a plan without ranges, `end` is 0 and every document is."""
     return not order.end or order.start <= key_hash(*document) < order.end
 
 

@@ -1,4 +1,4 @@
-"""Finds the archived commands that a plan must know of: heals, erasures, and those that bring a large file."""
+"""Finds the archived commands that affect a plan: heals, erasures and uploads of large files."""
 
 from __future__ import annotations
 
@@ -17,14 +17,17 @@ _ERASE_MARK = ERASE_CHANNEL.encode()
 
 
 class Heal(NamedTuple):
-    """A heal in the log. It carries no record, so a machine that behaves like the outvoted replica restores its state."""
+    """A logged command that repaired a divergence between the replicas of a document.
+
+    It carries no checkpoint, so replay on a machine that behaves like the outvoted replica reproduces the outvoted state.
+    """
 
     entry: LogIndex
     document: DocumentId
 
 
 def heals_in(run: Run) -> Iterator[Heal]:
-    """The heals in these entries. Few have any, so they are searched before they are decoded. Raises StorageDamaged."""
+    """Yield the heals in `run`. They are rare, so each entry is searched before it is decoded. Raises StorageDamaged."""
     for index, payload in enumerate(run.payloads, run.first_index):
         if _HEAL_MARK in payload and payload[0] != SPLIT_MARK:
             for command in decode_entry(payload).commands:
@@ -33,7 +36,10 @@ def heals_in(run: Run) -> Iterator[Heal]:
 
 
 class Erasure(NamedTuple):
-    """An erasure in the log, at an offset of an entry. history: whether it erases only the history of the document."""
+    """A logged command that erased a document, identified by its entry and its offset in that entry.
+
+    history: whether it erases only the document's history.
+    """
 
     entry: LogIndex
     offset: int
@@ -42,7 +48,7 @@ class Erasure(NamedTuple):
 
 
 def erasures_in(run: Run) -> Iterator[Erasure]:
-    """The erasures in these entries, also any that was refused when it was applied. Raises StorageDamaged."""
+    """Yield the erasures in `run`, including any that were rejected when they were applied. Raises StorageDamaged."""
     for index, payload in enumerate(run.payloads, run.first_index):
         if _ERASE_MARK in payload and payload[0] != SPLIT_MARK:
             for offset, command in enumerate(decode_entry(payload).commands):
@@ -52,7 +58,7 @@ def erasures_in(run: Run) -> Iterator[Erasure]:
 
 
 def files_in(run: Run) -> Iterator[str]:
-    """The hashes of the files that these entries bring; a document may refuse them. Raises StorageDamaged."""
+    """Yield the hashes of the files that `run` uploads, even if the document refused them. Raises StorageDamaged."""
     for payload in run.payloads:
         if payload and payload[0] != SPLIT_MARK:
             for command in decode_entry(payload).commands:

@@ -1,14 +1,13 @@
-"""Writes the data of a node that holds every shard of a lost cluster, and no other node is needed.
+"""Plans a restore, and writes the data of a single node that holds every shard of the lost cluster.
 
-Each shard gets the records of its base, and behind them the archived entries as its Raft log. The last entry makes the replica
-here the only voter, as after a recovery without a majority, and begins a new epoch of every document. When the node starts, it
-replays the log with the code that always does that.
+Each shard gets the checkpoints of its base, and the archived entries after the base as its Raft log. As in a quorum recovery, a
+final entry makes the local replica the only voter and begins a new epoch for every document. The node replays the log through
+its normal startup path.
 
-Large files stay in the archive. The new cluster fetches them while it is used (`cluster.core.archiving.lost_files`).
+Large files stay in the archive, and the new cluster fetches them while it runs (`cluster.core.archiving.lost_files`). Cold
+documents are written back to disk, because their packs belong to the lost cluster.
 
-Documents that nobody used come back to the disk, because the packs belong to the lost cluster.
-
-Invariant: the log of a shard ends behind everything that its records contain. So every document passes into the new epoch.
+Invariant: a shard's log ends after the last entry that its checkpoints contain, so every document enters the new epoch.
 """
 
 from __future__ import annotations
@@ -61,23 +60,26 @@ from cluster.storage.log import NO_HARD_STATE, NO_SNAPSHOT, found_log, put_entri
 from cluster.storage.records import NOT_WAITING, RecordStore
 
 PACKS_KEPT = 16
-"""Packs that stay in memory: documents whose names follow each other are in the same few."""
+"""The number of packs to cache. Documents with adjacent names are in the same few packs."""
 BATCH_BYTES = 16 * 1024 * 1024
-"""One object may have the stubs of very many documents."""
-_REPAIR = "put the object back from a copy, or restore an earlier moment with --at"
+"""The size at which a write batch is flushed. One object may hold the stubs of very many documents."""
+_REPAIR = "replace the object from a copy, or restore to an earlier time with --at"
 
 
 @dataclasses.dataclass(frozen=True)
 class Plan:
-    """What is restored. decisions: of the lost cluster, with its own map. pasts: by shard, also of those that `shard_map`
-    leaves out. erased: documents that are left out. files: whether the archive has large files.
+    """The plan of a restore: the source of each shard, and the data that is left out.
 
-    newest_ms: the time of the newest restored command. left_out: the archived commands that are omitted. unverified: the
-    reasons why the cut may be inconsistent; empty if it is not.
-
-    hidden: by shard, an unreadable object that may have later entries of it. lost: the documents that are left out because
-    their packs cannot be read. `plan_restore` accepts both only with `skip_unreadable`. unreadable: the packs and other
-    objects that the plan refers to, and does without.
+    metadata: the lost cluster's metadata, with its own shard map.
+    pasts: the restore source of each shard, including shards that `shard_map` omits.
+    erased: the documents that are omitted because they were erased later.
+    files: whether the archive has large files.
+    newest_ms: the time of the newest restored command.
+    left_out: the archived commands that are omitted.
+    unverified: the reasons why the cut may be inconsistent; empty if it is consistent.
+    hidden: by shard, an unreadable object that may contain later entries. Accepted only with `skip_unreadable`.
+    lost: the documents that are omitted because their packs are unreadable. Accepted only with `skip_unreadable`.
+    unreadable: the packs and other objects that the plan references but can proceed without.
     """
 
     catalog: Catalog
@@ -96,34 +98,34 @@ class Plan:
 
     @property
     def objects(self) -> list[str]:
-        """The objects that are read for it, in this order. Several shards may begin with the same base."""
+        """The objects that the restore reads, in order. A base appears more than once if several shards start from it."""
         pasts = [self.pasts[shard.shard] for shard in self.others]
         bases = [past.base for past in pasts if past.base is not None]
         return [base.name.records(number) for base in bases for number in range(base.end.objects)] + self.logs
 
     @property
     def logs(self) -> list[str]:
-        """Those with log entries."""
+        """The log objects that the restore reads."""
         return sorted({segment.name for shard in self.others for segment in self.pasts[shard.shard].entries})
 
     @property
     def healed(self) -> list[DocumentId]:
-        """The documents whose replay passes a heal, and may repeat the state that was outvoted."""
+        """The documents whose replay includes a heal, and may therefore reproduce the outvoted state."""
         segments = [segment for shard in self.others for segment in self.pasts[shard.shard].entries]
         heals = [(each, heal) for each in segments for heal in self.catalog.heals.get((each.shard, each.line), ())]
         return sorted({heal.document for each, heal in heals if each.first <= heal.entry <= each.last})
 
     @property
     def others(self) -> list[Shard]:
-        """All shards but the system shard."""
+        """All shards except the system shard."""
         return [shard for shard in self.shard_map.shards if shard.shard != SYSTEM_SHARD]
 
     def restores(self, shard: Shard, document: DocumentId) -> bool:
-        """Whether a document of the shard's base is in this shard, and is not left out."""
+        """Whether a document of the shard's base belongs to this shard and is not omitted."""
         return shard.start <= key_hash(document.space, document.key) < shard.end and not self.omits(document)
 
     def omits(self, document: DocumentId) -> bool:
-        """Whether the record and the commands of a document are left out."""
+        """Whether the checkpoint and the commands of a document are omitted."""
         return document in self.erased or document in self.lost
 
 
@@ -136,11 +138,14 @@ def plan_restore(
     skip_unreadable: bool = False,
     read_files: bool = True,
 ) -> Plan:
-    """The checked plan to restore the newest moment, or the one at `at_ms`, Unix milliseconds. latest: each shard ends with
-    all that it has until then, not at a consistent cut. before_gaps: see `cluster.restore.gaps`. skip_unreadable: give up the
-    entries and documents that only unreadable objects may have. read_files: whether large files are read, or only listed.
+    """Plan and check a restore of the latest state, or of the state at `at_ms` (Unix milliseconds).
 
-    Raises InvalidRequest if the archive does not reach back so far, and ArchiveDamaged if something else is missing.
+    latest: end each shard at its own newest entry up to the target time, instead of at a consistent cut.
+    before_gaps: see `cluster.restore.gaps`.
+    skip_unreadable: give up the entries and documents that may exist only in unreadable objects.
+    read_files: whether to read large files or only list them.
+
+    Raises InvalidRequest if the archive does not reach back to `at_ms`, and ArchiveDamaged if anything else is missing.
     """
     plan = draft_restore(archive, at_ms, latest=latest, before_gaps=before_gaps)
     files = None if read_files else listed_files(archive)
@@ -148,19 +153,19 @@ def plan_restore(
 
 
 def draft_restore(archive: Archive, at_ms: float = math.inf, *, latest: bool = False, before_gaps: bool = False) -> Plan:
-    """The same without `checked`, which reads every base and large file."""
+    """Like `plan_restore`, but skip `checked`, which reads every base and large file."""
     catalog = read_catalog(archive, at_ms=at_ms)
     if not catalog.whole:
         with suppress(ArchiveDamaged):
             plan = planned(archive, catalog, latest=latest)
             if latest or not plan.unverified:  # otherwise older days may lead back to an older base
                 return plan
-        catalog = read_catalog(archive, whole=True, at_ms=at_ms)  # a shard may have been idle since older days
+        catalog = read_catalog(archive, whole=True, at_ms=at_ms)  # an idle shard's last entries may be in older days
     return _planned_or_advice(archive, catalog, latest=latest, before_gaps=before_gaps)
 
 
 def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, before_gaps: bool) -> Plan:
-    """Like `planned`, but the error names a damaged base that the shard lacks, and the option that helps."""
+    """Like `planned`, but extend the error with any corrupt base of the shard and with the option that would help."""
     unplanned = dataclasses.replace(catalog, cuts=dict(catalog.cuts), before_gaps={})
     try:
         return planned(archive, catalog, latest=latest, before_gaps=before_gaps)
@@ -171,11 +176,11 @@ def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, befo
         ]
         what = ", and ".join([error.message, *damaged[-1:]])
         if not before_gaps and _has_past_before_gaps(archive, unplanned):
-            raise ArchiveDamaged(f"{what}; a restore with --before-gaps ends before that", object=name) from error
+            raise ArchiveDamaged(f"{what}; add --before-gaps to restore the state before the gap", object=name) from error
         if catalog.at_ms >= catalog.begins_ms:
             raise ArchiveDamaged(what, object=name) from error
         begins = datetime.fromtimestamp(catalog.begins_ms / 1000, UTC) + timedelta(minutes=1)
-        raise InvalidRequest(f"the archive reaches back to {begins:%Y-%m-%d %H:%M} UTC: {error.message}") from error
+        raise InvalidRequest(f"the archive only reaches back to {begins:%Y-%m-%d %H:%M} UTC: {error.message}") from error
 
 
 def _has_past_before_gaps(archive: Archive, catalog: Catalog) -> bool:
@@ -187,7 +192,7 @@ def _has_past_before_gaps(archive: Archive, catalog: Catalog) -> bool:
 
 
 def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
-    """The plan that follows from a catalog, which learns which shards there are and where they end. Raises ArchiveDamaged."""
+    """Derive a plan from a catalog, and record the shards and their cuts in that catalog. Raises ArchiveDamaged."""
     exclude_damaged(archive, catalog, [base for line in catalog.lines.of(SYSTEM_SHARD).values() for base in line.sources])
     newest = _newest_metadata(archive, catalog)
     for recovery in () if newest is None else newest.recoveries:
@@ -199,7 +204,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     if SYSTEM_SHARD not in pasts:
         raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
     system = replay_metadata(archive, pasts[SYSTEM_SHARD])
-    if before_gaps or not catalog.problems:  # otherwise a repair may bring back what is missing
+    if before_gaps or not catalog.problems:  # otherwise repairing an object may close the gap
         end_before_lone_bases(catalog, system)
     if before_gaps:
         end_ranges_before_gaps(catalog, system)
@@ -231,11 +236,11 @@ def checked(
     before_gaps: bool = False,
     skip_unreadable: bool = False,
 ) -> Plan:
-    """Read every object on which a plan depends. Returns that plan, or one that does without what is damaged.
+    """Read every object on which a plan depends. Return that plan, or another that avoids the corrupt objects.
 
     files: see `find_lacks`. The other options are those of `plan_restore`.
-    Raises ArchiveDamaged if no plan has all documents, entries and needed code. The catalog notes what the restore
-    can do without.
+
+    Raises ArchiveDamaged if no plan has all documents, entries and needed code. Non-fatal problems are recorded in the catalog.
     """
     while True:
         catalog = plan.catalog
@@ -261,27 +266,27 @@ def checked(
 
 
 def refuse_losses(plan: Plan, stubs: Sequence[Stub] = ()) -> None:
-    """Raise ArchiveDamaged if unreadable objects may have later entries than the plan, or have the documents of these stubs.
+    """Raise ArchiveDamaged if unreadable objects may hold entries beyond the plan, or hold the documents of `stubs`.
 
-    The message has a loss of each kind, because one flag accepts them all.
+    The message names one loss of each kind, because one flag accepts them all.
     """
     found = []
     if plan.hidden:
         shard = min(plan.hidden)
         found.append(Unreadable(plan.hidden[shard], f"it may have later entries of shard {shard}"))
     if stubs:
-        found.append(Unreadable(stubs[0].pack, f"only unreadable packs have {documents_of(stubs)}"))
+        found.append(Unreadable(stubs[0].pack, f"{documents_of(stubs)} exist only in unreadable packs"))
     if found:
         what = ". Also, ".join(f"{plan.catalog.problems[each.name]}, and {each.reason}" for each in found)
         raise ArchiveDamaged(
-            f"{what}; {_REPAIR}, or add --skip-unreadable to give up what cannot be read", object=found[0].name
+            f"{what}; {_REPAIR}, or add --skip-unreadable to give up the unreadable data", object=found[0].name
         )
 
 
 def _find_code(archive: Archive, catalog: Catalog, system: SystemDocument, past: RestoreSource, wanted: Set[bytes]) -> None:
-    """Add to `system.bundles` the wanted code that deployments before the base of the system shard carry.
+    """Search the deployments before the system shard's base for unreadable bundles, and add them to `system.bundles`.
 
-    wanted: hashes of bundles that cannot be read. The catalog notes those that the plan did not have already.
+    wanted: the hashes of the unreadable bundles. Those that the plan did not already have are recorded as problems.
     """
     for name in map(code_name, wanted - system.bundles.keys()):
         catalog.problems.setdefault(name, f"{name} is missing")
@@ -306,20 +311,21 @@ def _check_code(plan: Plan, lacks: Lacks) -> None:
     if lacking:
         code_hash, first = min(lacking.items(), key=lambda each: each[1].since_ms)
         before = f"{datetime.fromtimestamp((first.since_ms - 1) // 1000, UTC):%Y-%m-%d %H:%M:%S}"
-        what = f"{first.problem}, and commands need it; --at '{before}' ends before them"
+        what = f"{first.problem}, and commands need it; use --at '{before}' to restore the state before them"
         raise ArchiveDamaged(what, object=code_name(code_hash))
 
 
 def _deployed(system: SystemDocument) -> set[bytes]:
-    """The code of all spaces, except what the replayed deployments carry."""
+    """Return the bundle hashes of all spaces, except those that the replayed deployments carry."""
     return {deployed.code_hash for space in system.metadata.spaces for deployed in space.walked} - system.bundles.keys()
 
 
 def _newest_metadata(archive: Archive, catalog: Catalog) -> ClusterMetadata | None:
-    """What an earlier moment must know of later ones; None if the newest moment is restored, or cannot be.
+    """Return the latest cluster metadata for a restore to an earlier time. Returns None otherwise, or if it is unreadable.
 
-    A command is isolated after it was logged. So an earlier moment has it, and does not know yet that it ends nodes. And only
-    the decisions say when a shard was recovered: its entry has no time.
+    Such a restore needs two later facts. A command is isolated only after it was logged, so the restored log may contain a
+    command that is not yet known to crash nodes. And only the metadata records when a shard was recovered, because the
+    recovery's entry has no timestamp.
     """
     if catalog.cuts:
         with suppress(ArchiveDamaged):
@@ -328,10 +334,12 @@ def _newest_metadata(archive: Archive, catalog: Catalog) -> ClusterMetadata | No
 
 
 class Restore:
-    """Carries out a plan of `plan_restore`.
+    """The executor of a restore plan, which writes the restored data into a storage engine.
 
-    number: how often the cluster was restored, with this time. engine: new and empty. node: the node that will own it. pause:
-    called with the time for which a busy engine wants to be left alone, in milliseconds.
+    number: how many times the cluster has been restored, including this restore.
+    engine: a new, empty storage engine.
+    node: the node that will own the data.
+    pause: called with a backoff in milliseconds when the engine is overloaded.
     """
 
     def __init__(
@@ -350,12 +358,12 @@ class Restore:
         self._node = node
         self._pause = pause
         self._packs: dict[str, tuple[dict[bytes, bytes], dict[bytes, LastRow]]] = {}
-        """The records and last rows of some packs, by document."""
+        """A cache of packs: the checkpoints and last history rows in each, by document."""
 
     def run(self, now_ms: int) -> Iterator[str]:
-        """Write everything, and say after each of the plan's objects which one it was. now_ms: Unix milliseconds.
+        """Write all data, yielding the name of each of the plan's objects when it is done. `now_ms` is in Unix milliseconds.
 
-        Raises ArchiveDamaged, Unavailable, and what the engine raises; then the engine is of no use.
+        Raises ArchiveDamaged, Unavailable and any error of the engine. After an error, the engine must be discarded.
         """
         line = restored_line(self._plan.catalog.highest_line, now_ms, self._number)
         logs = [self._log(shard.shard, line) for shard in self._plan.others]
@@ -382,8 +390,9 @@ class Restore:
                 self._pause(error.retry_after_ms)
 
     def _write_code(self) -> None:
-        """All code that was ever deployed: a document that nobody used since then still has it. `checked` has made sure that
-        nothing needs a bundle with a problem.
+        """Write every bundle that was ever deployed, because an idle document may still use an old one.
+
+        `checked` has verified that nothing needs an unreadable bundle.
         """
         bundles = BundleStore(self._engine)
         names = [name for name in map(code_name, sorted(self._archive.codes)) if name not in self._plan.catalog.problems]
@@ -394,7 +403,7 @@ class Restore:
             self._write(batch)
 
     def _write_records(self, shard: Shard) -> Iterator[str]:
-        """The records of a shard's base. It may be that of a shard from which this one was split off."""
+        """Write the checkpoints of a shard's base, which may be a base of one of its ancestors."""
         past = self._plan.pasts[shard.shard]
         records = RecordStore(self._engine, shard.shard)
         if past.base is None:
@@ -416,7 +425,7 @@ class Restore:
             yield name
 
     def _write_rows(self, shard: Shard, rows: list[LastRow], batch: Batch) -> None:
-        """Begin histories with the last commands, as if the documents had rested."""
+        """Start each document's history with its last row, as if history retention had deleted the earlier ones."""
         history = HistoryStore(self._engine, shard.shard)
         for stored, epoch, first_index, count, body in rows:
             document = keys.document_of(stored)
@@ -425,12 +434,12 @@ class Restore:
                 history.append(batch, document, epoch, first_index, count, encode_row(row))
 
     def _whole(self, stored: bytes, body: bytes) -> tuple[bytes, LastRow | None]:
-        """A record with its state, and what its pack has of its history. Raises ArchiveDamaged."""
+        """Return the full checkpoint and, for a stub, the last history row from its pack. Raises ArchiveDamaged."""
         if decode_head(body).format != STUB_FORMAT:
             return body, None
         stub = decode_record(body)
         if stub.pack in self._plan.unreadable:
-            return body, None  # `checked` has found the UNSHELVE that brings the record back
+            return body, None  # `checked` has found an UNSHELVE that carries the full checkpoint
         if stub.pack not in self._packs:
             while len(self._packs) >= PACKS_KEPT:
                 del self._packs[next(iter(self._packs))]
@@ -440,11 +449,11 @@ class Restore:
         try:
             return whole_record(stub, bodies.get(stored, b"")), rows.get(stored)
         except StorageDamaged as error:
-            what = f"{stub.pack} does not have {keys.document_of(stored)} as it was: {error.message}"
+            what = f"{stub.pack} does not contain the expected state of {keys.document_of(stored)}: {error.message}"
             raise ArchiveDamaged(what, object=stub.pack) from error
 
     def _write_entries(self, logs: list[_Log]) -> Iterator[str]:
-        """Read each object once, and give every shard what it needs of it. They come in any order."""
+        """Read each log object once and write its entries to the shards that need them, in no particular order."""
         inherited = {log.shard: self._plan.catalog.inherited_isolations(log.shard, log.past) for log in logs}
         wanted: dict[str, list[tuple[_Log, LogSegment]]] = {}
         for log in logs:
@@ -460,7 +469,7 @@ class Restore:
             yield name
 
     def _write_metadata(self, log: _Log, now_ms: int, batch: Batch) -> None:
-        """The system shard has no entries left to replay. Its record has the new decisions, as the node's own copy of them."""
+        """Write the new metadata as the system shard's checkpoint and as the node's local copy. No entries remain to replay."""
         system = self._plan.system
         metadata = restored_metadata(
             self._plan.metadata,
@@ -477,9 +486,10 @@ class Restore:
 
 
 class _Log:
-    """The log of one restored shard while its entries come in.
+    """A builder for the Raft log of one restored shard.
 
-    line: the one that the restore begins. lineage: its last fork is the restore.
+    line: the timeline that the restore begins.
+    lineage: the shard's lineage, whose last fork is the restore.
     """
 
     def __init__(self, shard: ShardId, past: RestoreSource, line: int, node: NodeId, engine: Engine) -> None:
@@ -489,19 +499,19 @@ class _Log:
         self._node = node
         self._engine = engine
         self._terms: dict[LogIndex, Term] = {}
-        """The first entry of each run, with its term."""
+        """The term of each run, by its first index."""
         self._isolations: list[LoggedIsolation] = []
 
     def add(self, run: Run, batch: Batch) -> None:
-        """Store some entries."""
+        """Store a run of entries."""
         self._terms[run.first_index] = run.term
         self._isolations += logged_in(run)
         put_entries(self.shard, run, batch)
 
     def end(self, batch: Batch) -> None:
-        """All entries have come. Append the one that makes the replica here the only voter, and make a log of them.
+        """Finish the log by appending the entry that makes the local replica the only voter.
 
-        Configurations are not in the archive. Those at which documents begin a new epoch are written again.
+        Configuration entries are not archived, so those at which documents begin a new epoch are recreated.
         """
         past, end = self.past, self.lineage.fork
         begun = (past.base.end.term, past.base.end.now_ms) if past.base is not None else (Term(1), 0)
@@ -517,9 +527,10 @@ class _Log:
         self.found(past.point, begun[0], starts, begun[1], batch)
 
     def found(self, point: LogIndex, term: Term, starts: list[tuple[LogIndex, Term]], now_ms: int, batch: Batch) -> None:
-        """Make the log, behind a snapshot that stands at `point`.
+        """Write the log's metadata, with a snapshot at `point`.
 
-        starts: entries behind it with their terms, which may repeat. now_ms: the shard's time at the point.
+        starts: indexes after the snapshot with their terms. A term may repeat.
+        now_ms: the shard's time at `point`.
         """
         configured = tuple([index for index in self.lineage.forks if index > point])
         changes = [start for place, start in enumerate(starts) if not place or start[1] != starts[place - 1][1]]
@@ -532,7 +543,7 @@ class _Log:
         RecordStore(self._engine, self.shard).put_metadata(batch, msgspec.msgpack.encode(ShardMetadata(now_ms)))
 
     def _configuration(self, index: LogIndex) -> Configuration:
-        """The one at this entry: the new node, and what happened before."""
+        """Return the configuration at `index`: the new node as the only voter, and the lineage up to that index."""
         lineage = self.lineage.until(index)
         places = ((REPLICA, self._node),)
         return Configuration((REPLICA,), places=places, recovered=lineage.forks, lines=lineage.lines, inherited=self.past.point)

@@ -1,14 +1,14 @@
-"""Finds what one shard is restored from: a base, and all entries behind it.
+"""Finds a shard's restore source: a base and all log entries after it.
 
-A shard can have its beginning elsewhere. Then its log is continued backwards, until there is a base or the first entry:
+A shard's history can begin in another timeline or shard. The search follows it backwards to a base or to the first entry:
 
-    it was recovered without a majority    the parent line has the entries before the fork, and no later one
-    it was split off another shard         that one has the entries up to the split, under the same indexes
+    after a quorum recovery    the parent timeline supplies the entries before the fork, and no later ones
+    after a split              the parent shard supplies the entries up to the split, under the same indexes
 
-So a shard that has no base of its own yet loses nothing. Its replay skips the documents that it does not own, as that of every
-shard that was split.
+A shard that has no base of its own yet therefore loses nothing. As after any split, its replay skips the documents that it does
+not own.
 
-An earlier moment is restored in the same way, from another end of the log. `Cuts` say where that is.
+A restore to an earlier time works the same way, but ends each log earlier, at the index given in `Cuts`.
 """
 
 from __future__ import annotations
@@ -34,26 +34,28 @@ from cluster.shardmap.map import Split
 from cluster.storage.keys import INDEX_MAX
 
 Cuts = Mapping[tuple[ShardId, int], LogIndex]
-"""By shard and line, the last entry that is restored. Empty for the newest moment."""
+"""The last entry to restore, by shard and timeline. Empty for the latest state."""
 NO_CUTS: Cuts = MappingProxyType({})
 
 
 class Base(NamedTuple):
-    """A complete base."""
+    """A complete base backup of one shard: its name and its decoded `end` object."""
 
     name: BaseName
     end: BaseEnd
 
     def covers(self, interval: Interval | None) -> bool:
-        """Whether it has the records of all documents there; None stands for those of its shard."""
+        """Whether the base has the checkpoints of all documents in a hash range. None means its own shard's range."""
         return interval is None or (self.end.start <= interval[0] and interval[1] <= self.end.end)
 
 
 class LogSegment(NamedTuple):
-    """Consecutive entries of a line of a shard, which are in the object `name`. time_ms: of the last one that has a time.
+    """A summary of consecutive entries of one shard and timeline that are stored in one log object.
 
-    causes: the newest in each shard of all these entries, also after the stretch is shortened (`cluster.shard.model.causes`).
-    erasures: likewise those of all entries.
+    name: the name of the object.
+    time_ms: the time of the last entry that has a timestamp.
+    causes: the newest cause in each shard over all entries (`cluster.shard.model.causes`).
+    erasures: the erasures in all entries. Neither this nor `causes` is updated when the segment is trimmed.
     """
 
     first: LogIndex
@@ -66,7 +68,7 @@ class LogSegment(NamedTuple):
     erasures: tuple[Erasure, ...] = ()
 
     def cut(self, pieces: list[Piece]) -> list[Run]:
-        """These entries, out of everything that the object has."""
+        """Extract this segment's entries from the decoded content of its object."""
         found = []
         for part, runs in pieces:
             # A later line may have shipped them (`cluster.restore.reshipped`).
@@ -81,10 +83,11 @@ class LogSegment(NamedTuple):
 
 
 class Division(NamedTuple):
-    """A split: entry `at` of `shard` gave up this interval of hashes.
+    """An archived shard split: entry `at` of `shard` gave the hash range `interval` to a child.
 
-    lineage: of the line that has the entry. born: the lineage with which the child begins there. It is older if a survivor
-    shipped the entry again, and None if the entry only narrows `shard`, because the child has a history of its own.
+    lineage: the lineage of the timeline that contains the entry.
+    born: the child's initial lineage. It is older than `lineage` if a survivor shipped the entry again. It is None if the entry
+    only narrows `shard`, because the child already has its own history.
     """
 
     shard: ShardId
@@ -96,19 +99,21 @@ class Division(NamedTuple):
 
     @property
     def line(self) -> int:
-        """The line of `shard` that has the entry."""
+        """The timeline of `shard` that contains the entry."""
         return self.lineage.line
 
 
 Divisions = Mapping[ShardId, Sequence[Division]]
-"""By child. After a recovery has lost a split, a later line can split off the same child again."""
+"""The splits that created each child. If a recovery loses a split, a later timeline can split off the same child again."""
 
 
 @dataclass
 class LogLineage:
-    """What an archive has of one line of a shard (`cluster.raft.lineage`). newest_ms: the time of the newest entry or base.
+    """The archived bases and entries of one timeline of a shard (`cluster.raft.lineage`).
 
-    terms: the first and the last archived entry of each term. excluded: the bases with which no past may begin.
+    newest_ms: the time of the newest entry or base.
+    terms: the first and last archived index of each term.
+    excluded: the bases that no restore source may use.
     """
 
     lineage: Lineage
@@ -125,26 +130,26 @@ class LogLineage:
 
     @property
     def logged(self) -> LogIndex:
-        """The last entry that a log object has or reports; 0 if there is none."""
+        """The last index that a log object contains or reports, or 0 if there is none."""
         return max([each.last for each in self.segments], default=LogIndex(0))
 
     @property
     def ends_before_fork(self) -> bool:
-        """Whether it has entries, but only those of earlier lines, which a survivor has shipped again."""
+        """Whether the timeline has entries, but only ones from earlier timelines that a survivor shipped again."""
         return bool(self.segments) and self.logged < self.lineage.fork
 
     @property
     def has_begun(self) -> bool:
-        """Whether the archive has a state from the fork on."""
+        """Whether the archive has any state from the fork onward."""
         return bool(self.bases) or not self.ends_before_fork
 
     def term_of(self, index: LogIndex) -> Term | None:
-        """The term of an entry; None if no object tells it."""
+        """Return the term of an entry, or None if no object records it."""
         logged = [term for term, (first, last) in self.terms.items() if first <= index <= last]
         return max(logged + [each.end.term for each in self.bases if each.name.point == index], default=None)
 
     def chains(self) -> list[list[LogSegment]]:
-        """The entries without doubles. Between two chains, some are missing."""
+        """Return the segments without duplicate entries, grouped into contiguous chains that are separated by gaps."""
         chains: list[list[LogSegment]] = []
         for each in sorted(self.segments):
             reached = chains[-1][-1].last if chains else LogIndex(-1)
@@ -155,7 +160,7 @@ class LogLineage:
         return chains
 
     def doubles(self) -> Iterator[tuple[LogSegment, LogSegment]]:
-        """Pairs of stretches that share entries, the first one begins earlier."""
+        """Yield the pairs of overlapping segments, the one that starts earlier first."""
         longest: LogSegment | None = None
         for each in sorted(self.segments):
             if longest is not None and each.first <= longest.last:
@@ -164,11 +169,11 @@ class LogLineage:
                 longest = each
 
     def later_than(self, time_ms: float) -> LogSegment | None:
-        """The first entries of which some are later."""
+        """Return the first segment that contains an entry later than `time_ms`."""
         return next((each for each in sorted(self.segments) if each.time_ms > time_ms), None)
 
     def chain(self, until: LogIndex | None) -> list[LogSegment]:
-        """The consecutive entries that end with `until`, or with the newest one. Empty if it is not there."""
+        """Return the contiguous segments that end at `until`, or at the newest entry. Empty if `until` is not archived."""
         chains = self.chains()
         if until is None:
             return chains[-1] if chains else []
@@ -180,9 +185,10 @@ class LogLineage:
     def usable_bases(
         self, begins: LogIndex | None, until: LogIndex | None, interval: Interval | None, at_ms: float
     ) -> list[Base]:
-        """The bases after which no entry is missing, if there are entries from `begins` on.
+        """Return the bases that connect to a log that starts at index `begins`.
 
-        until: they must not contain later ones. at_ms: nor later commands; what is left of the entries may not show these.
+        until: a base must not contain later entries.
+        at_ms: a base must not contain later commands. The remaining log entries may not reveal such commands.
         """
         return [
             each
@@ -195,7 +201,10 @@ class LogLineage:
 
 
 class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
-    """All lines of an archive, by shard and number. highest: the highest number, also of a line that was removed."""
+    """All timelines in an archive, keyed by shard and timeline number.
+
+    highest: the highest timeline number, including timelines that were removed.
+    """
 
     def __init__(self) -> None:
         self._by_shard: dict[ShardId, dict[int, LogLineage]] = {}
@@ -211,24 +220,26 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
         return sum(map(len, self._by_shard.values()))
 
     def of(self, shard: ShardId) -> Mapping[int, LogLineage]:
-        """The lines of one shard, by number."""
+        """Return the timelines of one shard, by number."""
         return self._by_shard.get(shard, {})
 
     def add(self, shard: ShardId, lineage: Lineage) -> LogLineage:
-        """The line in which this history of a shard ends. It is created if it is new."""
+        """Return the shard's timeline in which `lineage` ends, creating it if necessary."""
         self.highest = max(self.highest, lineage.line)
         return self._by_shard.setdefault(shard, {}).setdefault(lineage.line, LogLineage(lineage))
 
     def remove(self, shard: ShardId, number: int) -> None:
-        """Forget a line."""
+        """Remove a timeline."""
         del self._by_shard[shard][number]
 
 
 class RestoreSource(NamedTuple):
-    """What a shard is restored from.
+    """The data from which one shard is restored: a base and the log entries after it.
 
-    base: None if the entries begin with the first one. entries: all after the base, in order. lineage: of the history that they
-    belong to. last: no record and no entry is newer than this.
+    base: None if the entries start at index 1.
+    entries: all segments after the base, in order.
+    lineage: the lineage of the history to which they belong.
+    last: the highest index in any checkpoint or entry.
     """
 
     base: Base | None
@@ -238,24 +249,24 @@ class RestoreSource(NamedTuple):
 
     @property
     def point(self) -> LogIndex:
-        """Replay begins behind this entry."""
+        """The index after which replay starts."""
         return LogIndex(0) if self.base is None else self.base.name.point
 
     @property
     def is_torn(self) -> bool:
-        """Whether the base has records of different moments, and the entries end before the last of them.
+        """Whether the base has checkpoints from different indexes, and the entries end before the newest of them.
 
-        Only releases up to 0.3 complete a base before these entries have arrived, but a store can also lose them.
+        Only releases up to 0.3 complete a base before those entries are archived, but a store can also lose them.
         """
         return self.base is not None and self.base.end.through > (self.entries[-1].last if self.entries else self.point)
 
     @property
     def time_ms(self) -> int:
-        """The time of its newest entry, or of its base; 0 if it has neither."""
+        """The time of the newest entry or of the base, or 0 if there is neither."""
         return max([each.time_ms for each in self.entries] + [0 if self.base is None else self.base.end.now_ms])
 
     def restored(self, line: int) -> Lineage:
-        """The lineage of the restored shard, which continues in this line."""
+        """Return the lineage of the restored shard, which continues in timeline `line`."""
         return self.lineage.forked(LogIndex(self.last + 1), line)
 
 
@@ -267,16 +278,20 @@ def past_of(
     at_ms: float = math.inf,
     interval: Interval | None = None,
 ) -> RestoreSource:
-    """at_ms: the moment of the cuts. interval: what the base must have, if that is more than the shard had in the end.
+    """Return a shard's restore source at the given cuts.
 
-    Raises ArchiveDamaged if entries of the shard are missing, or if there was no such shard yet.
+    at_ms: the time to which the cuts correspond.
+    interval: the hash range that the base must cover, if that is wider than the shard's final range.
+
+    Raises ArchiveDamaged if entries of the shard are missing, or if the shard did not exist yet.
     """
     return _past(lines, divisions, shard, *_end_of(lines, divisions, shard, cuts), at_ms, interval)
 
 
 def earlier_pasts(lines: LogLineages, divisions: Divisions, shard: ShardId) -> Iterator[RestoreSource]:
-    """The pasts of a shard that end where some part of it ends in the archive: with a base, before a gap, with a line, or with
-    the split that created it.
+    """Yield a shard's restore sources that end at a natural boundary.
+
+    The boundaries are a base, a gap, the end of a timeline, and the split that created the shard.
     """
     ends = [(each.born, each.at) for each in divisions.get(shard, ()) if each.born is not None]
     for line in lines.of(shard).values():
@@ -291,7 +306,7 @@ def earlier_pasts(lines: LogLineages, divisions: Divisions, shard: ShardId) -> I
 
 
 def older_pasts(lines: LogLineages, divisions: Divisions, past: RestoreSource) -> Iterator[RestoreSource]:
-    """The pasts with the same end and documents that begin with an older base or the first entry, the shortest first."""
+    """Yield the equivalent restore sources that start at an older base or at the first entry, the shortest first."""
     if past.base is None:
         return
     name, end = past.base
@@ -306,7 +321,7 @@ def older_pasts(lines: LogLineages, divisions: Divisions, past: RestoreSource) -
 
 
 def entries_after(entries: Iterable[LogSegment], index: int) -> list[LogSegment]:
-    """The part of these entries that follows an index."""
+    """Return the segments trimmed to the entries after `index`."""
     return [each._replace(first=max(each.first, LogIndex(index + 1))) for each in entries if each.last > index]
 
 
@@ -332,15 +347,16 @@ def _past(
 
 
 def _ending(base: Base | None, entries: list[LogSegment], lineage: Lineage, last: LogIndex) -> RestoreSource:
-    """A past is in the line of its last entry, whichever line has shipped that."""
+    """Build a restore source. It belongs to the timeline of its last entry, whichever timeline shipped that entry."""
     return RestoreSource(base, entries, lineage.until(last), last)
 
 
 class Trail(NamedTuple):
-    """The last entries of a shard, as far back as the archive has them without a gap, and also if a base contains them.
+    """The longest gap-free suffix of a shard's archived log, including entries that a base already contains.
 
-    last: where they end. floor: the shard can be restored to any entry from here on. It is 0 if they begin with the first
-    entry. floor_ms: the time of the base that decides the floor.
+    last: the last index.
+    floor: the lowest index to which the shard can be restored; 0 if the entries start at index 1.
+    floor_ms: the time of the base that determines the floor.
     """
 
     entries: list[LogSegment]
@@ -350,7 +366,7 @@ class Trail(NamedTuple):
 
 
 def trail_of(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cuts, at_ms: float, interval: Interval) -> Trail:
-    """The trail of a shard that `past_of` can restore with the same arguments."""
+    """Return the `Trail` of a shard that `past_of` can restore with the same arguments."""
     lineage, until = _end_of(lines, divisions, shard, cuts)
     if until is None and not lines[shard, lineage.line].segments:
         until = next((each.at for each in origins(divisions, shard, lineage) if each.born == lineage), None)
@@ -367,11 +383,11 @@ def trail_of(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cut
 
 
 def _end_of(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cuts) -> tuple[Lineage, LogIndex | None]:
-    """The line in which a shard ends, and the entry; None for the newest state. Raises ArchiveDamaged."""
+    """Return the lineage and index at which a shard ends. The index is None for the latest state. Raises ArchiveDamaged."""
     lineage = lineage_at(lines, divisions, shard, cuts)
     if lineage is None:
         known = any(each.born is not None for each in divisions.get(shard, ()))
-        why = f"shard {shard} was not split off yet" if known else f"nothing of shard {shard} is in the archive"
+        why = f"shard {shard} had not been split off yet" if known else f"the archive has no data for shard {shard}"
         raise ArchiveDamaged(why, object=f"shard {shard}")
     if (shard, lineage.line) not in lines:
         return lineage, origins(divisions, shard, lineage)[0].at
@@ -387,8 +403,9 @@ def _walk_back(
     at_ms: float,
     interval: Interval | None,
 ) -> Iterator[tuple[list[LogSegment], list[Base]]]:
-    """Follow a history backwards to its first entry. Yields the entries and the usable bases of each line on the way, and
-    raises ArchiveDamaged at a gap. Before that it yields the bases of earlier lines that end among the entries so far.
+    """Follow a history backwards to its first entry, yielding the entries and usable bases of each timeline.
+
+    At a gap, yields the bases of earlier timelines that end within the entries so far, and then raises ArchiveDamaged.
     """
     owner, history = shard, lineage
     walked: list[LogSegment] = []
@@ -403,9 +420,9 @@ def _walk_back(
         if begins == 1:
             return
         if begins is None:
-            raise ArchiveDamaged(f"nothing of shard {shard} can be used", object=f"shard {shard}")
+            raise ArchiveDamaged(f"the archive has no usable data for shard {shard}", object=f"shard {shard}")
         until = LogIndex(begins - 1)
-        # A child that a recovery has loaded from its parent's past ships entries from before the split again.
+        # A child that a recovery loaded from its parent's restore source ships entries from before the split again.
         division = next((each for each in origins(divisions, owner, lineage) if each.at >= until), None)
         if division is not None:
             owner, lineage, interval = division.shard, division.lineage, interval or division.interval
@@ -413,13 +430,13 @@ def _walk_back(
             lineage = lineage.parent
         else:
             yield [], [each for each in sorted(passed) if _is_shared(lines, history, walked, each)]
-            raise ArchiveDamaged(f"shard {shard} lacks {_missing(line, until)}", object=f"shard {shard}")
+            raise ArchiveDamaged(f"shard {shard} is missing {_missing(line, until)}", object=f"shard {shard}")
 
 
 def _is_shared(lines: LogLineages, history: Lineage, entries: Iterable[LogSegment], base: Base) -> bool:
-    """Whether a base of an earlier line ends with one of these entries, which a later line has shipped again.
+    """Whether a base of an earlier timeline ends at one of these entries, which a later timeline shipped again.
 
-    A survivor's log can begin before the oldest entry and base that the archive has of the earlier line.
+    A survivor's log can start before the oldest archived entry and base of the earlier timeline.
     """
     name, index = base.name, base.end.through
     term = lines[name.shard, name.line].term_of(index)
@@ -431,17 +448,17 @@ def _is_shared(lines: LogLineages, history: Lineage, entries: Iterable[LogSegmen
 
 
 def is_inherited(lineage: Lineage, index: LogIndex) -> bool:
-    """Whether a line has an entry from its parent. What the parent has from the fork on was abandoned."""
+    """Whether a timeline inherits an index from its parent. The parent's entries from the fork onward were abandoned."""
     return index < lineage.fork
 
 
 def lineage_at(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cuts) -> Lineage | None:
-    """The lineage of the newest line that a shard had begun at the cuts. None if there was no such shard yet."""
+    """Return the lineage of a shard's newest timeline at the cuts, or None if the shard did not exist yet."""
     own = {number: line.lineage for number, line in lines.of(shard).items()}
     born = {each.born.line: each.born for each in divisions.get(shard, ()) if each.born is not None}
     for number, lineage in sorted((born | own).items(), reverse=True):
         cut = cuts.get((shard, number), INDEX_MAX)
-        # A survivor ships entries from before its fork again. They stand in for an earlier line that the archive lacks.
+        # A survivor ships entries from before its fork again. They substitute for an earlier timeline that is not archived.
         began_later = cut < lineage.fork and any(lineage.until(cut).line <= earlier < number for earlier in own)
         if not began_later and not _is_split_off_later(divisions, shard, lineage, cuts):
             return lineage
@@ -449,7 +466,7 @@ def lineage_at(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: C
 
 
 def origins(divisions: Divisions, shard: ShardId, lineage: Lineage) -> list[Division]:
-    """The splits with which this history of a shard can have begun, the newest first."""
+    """Return the splits from which this history of a shard can have started, the newest first."""
     found = [
         (each.born.line, each.line, each)
         for each in divisions.get(shard, ())
@@ -459,20 +476,22 @@ def origins(divisions: Divisions, shard: ShardId, lineage: Lineage) -> list[Divi
 
 
 def has_happened(lines: LogLineages, divisions: Divisions, division: Division, cuts: Cuts) -> bool:
-    """Whether a split is in the history that its shard has at the cuts. A recovery may have lost it."""
+    """Whether a split is part of its shard's history at the cuts. A recovery may have lost it."""
     shard, at = division.shard, division.at
     lineage = lineage_at(lines, divisions, shard, cuts)
     if lineage is None or not lineage.includes(division.line, at) or cuts.get((shard, lineage.line), INDEX_MAX) < at:
         return False
-    # A later line that has this index decides: its survivor may have had another entry there, which was not committed.
+    # A later timeline that has this index takes precedence: its survivor may have had a different, uncommitted entry there.
     later = [lines[shard, number] for number in lineage.numbers if number > division.line and (shard, number) in lines]
     is_logged = any(each.first <= at <= each.last for line in later for each in line.segments)
     return not is_logged and not _is_refuted(lines, division, lineage)
 
 
 def _is_refuted(lines: LogLineages, division: Division, lineage: Lineage) -> bool:
-    """Whether a base shows that the later lines of this lineage never had a split. Their log may lack its index, after a gap or
-    retention. The base has the first hash of the child, and belongs to the parent, or to a shard split off it in such a line.
+    """Whether a base proves that the later timelines of `lineage` never had a split.
+
+    Their log may not include the split's index, because of a gap or retention. The proof is a base that covers the child's
+    first hash and belongs to the parent, or to a shard that was split off the parent in such a timeline.
     """
     later = {lineage.until(fork) for fork in lineage.forks if fork > division.at}
     return bool(later) and any(
@@ -484,7 +503,7 @@ def _is_refuted(lines: LogLineages, division: Division, lineage: Lineage) -> boo
 
 
 def _is_split_off_later(divisions: Divisions, shard: ShardId, lineage: Lineage, cuts: Cuts) -> bool:
-    """Whether this history of a shard began after the cuts, or that of a shard from which it stems."""
+    """Whether this history of a shard, or of one of its ancestors, began after the cuts."""
     while found := origins(divisions, shard, lineage):
         shard, lineage = found[0].shard, found[0].lineage
         if cuts.get((shard, lineage.line), INDEX_MAX) < found[0].at:
@@ -493,6 +512,6 @@ def _is_split_off_later(divisions: Divisions, shard: ShardId, lineage: Lineage, 
 
 
 def _missing(line: LogLineage, until: LogIndex) -> str:
-    """Which entries up to `until` are missing."""
+    """Describe the missing entries that end at `until`."""
     known = [chain[-1].last for chain in line.chains()] + [base.name.point for base in line.bases]
-    return f"the entries {max([each for each in known if each < until], default=0) + 1} to {until}"
+    return f"entries {max([each for each in known if each < until], default=0) + 1} to {until}"

@@ -1,7 +1,7 @@
-"""The archive as a source for the planner (`cluster.placement.recovery_ranges`): which hashes each past has documents for.
+"""Computes the hash range of each restore source, as input to the recovery planner (`cluster.placement.recovery_ranges`).
 
-A past that ends before a split still has the documents of the child. So the range of a past follows from its own base and
-entries, and not from the shard map.
+A source that ends before a split still contains the child's documents. Its range therefore follows from its own base and
+entries, not from the shard map.
 """
 
 from __future__ import annotations
@@ -16,13 +16,14 @@ from cluster.restore.restore_source import Division, LogSegment, RestoreSource, 
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 
 NEVER = LogIndex(1 << 62)
-"""The first index of a history that cannot be appended to a survivor's log."""
+"""The `first` index of a history that cannot be appended to a survivor's log."""
 
 
 class ArchivedRanges:
-    """What a catalog shows of the ranges of shards. known: for some shards, a range that each has owned at some time.
+    """The hash ranges of shards, as derived from a catalog.
 
-    newest: the range of each shard at the end of its newest line. The end may be too high.
+    known: for some shards, a range that the shard owned at some time.
+    newest: each shard's range at the end of its newest timeline. The upper bound may be too high.
     """
 
     def __init__(self, catalog: Catalog, known: Mapping[ShardId, Interval]) -> None:
@@ -35,10 +36,12 @@ class ArchivedRanges:
             self._splits.setdefault((division.shard, division.line), []).append(division)
             ends.append((division.shard, division.interval[1]))
         self._widest = dict(sorted(ends))
-        """The highest end that each shard is known to have had. A log from the first entry has all documents up to there."""
+        """Each shard's highest known upper bound. A log that starts at index 1 has all documents below that bound."""
 
     def history(self, shard: ShardId, past: RestoreSource) -> ArchivedHistory | None:
-        """A past as the planner sees it, without its last term. None if it has no documents that the shard is known to own."""
+        """Describe a restore source for the planner, without its last term. Returns None if it covers none of the shard's
+        range.
+        """
         if shard not in self.newest:
             return None
         start = self.newest[shard][0]
@@ -52,7 +55,7 @@ class ArchivedRanges:
         return replace(history, heals=heals, isolations=self.isolations_of(shard, line))
 
     def _end(self, start: int, past: RestoreSource) -> int:
-        """Up to which hash a past has the documents from `start` on."""
+        """Return the upper bound of the hash range from `start` that a restore source covers."""
         if past.base is not None:
             end = past.base.end.end if past.base.end.start <= start else start
         else:
@@ -60,14 +63,14 @@ class ArchivedRanges:
         return min([end, *[each.at for each in self.splits_in(past.entries) if each.at > start]])
 
     def splits_in(self, entries: Iterable[LogSegment]) -> Iterator[LoggedSplit]:
-        """The splits among these entries."""
+        """Yield the splits in these segments."""
         for segment in entries:
             for each in self._splits.get((segment.shard, segment.line), ()):
                 if segment.first <= each.at <= segment.last:
                     yield LoggedSplit(each.split.at, each.at)
 
     def heals_in(self, entries: Iterable[LogSegment]) -> tuple[DocumentEntry, ...]:
-        """The heals among these entries."""
+        """Return the heals in these segments."""
         return tuple(
             DocumentEntry(str(heal.document), heal.entry)
             for segment in entries
@@ -76,7 +79,7 @@ class ArchivedRanges:
         )
 
     def isolations_of(self, shard: ShardId, line: int) -> tuple[UnsafeIsolation, ...]:
-        """The unsafe isolations in one line of a shard."""
+        """Return the unsafe isolations in one timeline of a shard."""
         found = []
         for run in self._catalog.abandoned.get(shard, ()):
             if run.line == line:
@@ -88,7 +91,7 @@ class ArchivedRanges:
     def histories(
         self, shard: ShardId, newest: RestoreSource | None, *, earlier: bool
     ) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
-        """The complete histories of a shard, the newest first. earlier: include those that end before the newest one."""
+        """Yield a shard's complete histories, the newest first. `earlier` includes those that end before the newest."""
         pasts = [] if newest is None else [newest]
         pasts += earlier_pasts(self._catalog.lines, self._catalog.divisions, shard) if earlier else ()
         seen = set()

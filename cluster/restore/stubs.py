@@ -1,7 +1,7 @@
-"""Checks that packs have the documents that stubs leave to them.
+"""Checks that packs contain the documents whose stubs refer to them.
 
-A pack with a digest in its name has them if it can be decoded. The names of releases before 0.4 have no digest, and another
-history of the cluster can give the same name to other documents. So such a pack is compared with its stubs.
+A pack with a digest in its name only needs to be decoded. Names from releases before 0.4 have no digest, and a diverged history
+of the cluster can reuse such a name for other documents, so such a pack is compared with its stubs.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from cluster.storage.keys import record_name
 
 
 class Stub(NamedTuple):
-    """A document that a shard leaves to a pack, at this chain."""
+    """A reference from a shard to the pack that holds a cold document's checkpoint.
+
+    chain: the document's chain hash when it was offloaded.
+    """
 
     shard: ShardId
     document: DocumentId
@@ -28,12 +31,15 @@ class Stub(NamedTuple):
 
 
 def needs_comparison(pack: str) -> bool:
-    """Whether only its stubs show that a pack is the right one."""
+    """Whether a pack's name has no digest, so that it must be verified against its stubs."""
     return digest_in(pack) is None
 
 
 def check_packs(archive: Archive, names: Iterable[str], stubs: Iterable[Stub]) -> Iterator[tuple[str, ArchiveDamaged | None]]:
-    """Read these packs, and yield each with its damage. A pack that lacks the record of one of these stubs is damaged."""
+    """Read packs and yield each name with its error, or None.
+
+    A pack that misses the checkpoint of one of `stubs` is corrupt.
+    """
     by_pack: dict[str, list[Stub]] = {}
     for stub in stubs:
         by_pack.setdefault(stub.pack, []).append(stub)
@@ -46,5 +52,7 @@ def _mismatch(pack: Pack, stubs: Iterable[Stub]) -> ArchiveDamaged | None:
     for stub in stubs:
         body = bodies.get(record_name(stub.document))
         if body is None or decode_record(body).chain != stub.chain:
-            return ArchiveDamaged(f"{stub.pack} is damaged: it has the documents of another history", object=stub.pack)
+            return ArchiveDamaged(
+                f"{stub.pack} is damaged: it contains documents from a different history of the cluster", object=stub.pack
+            )
     return None

@@ -1,4 +1,4 @@
-"""The archive as a source of a quorum recovery: what it has of each shard, and what a node must be sent."""
+"""The archive as a source for a quorum recovery: its histories of each shard, and the data to send to each node."""
 
 from __future__ import annotations
 
@@ -29,19 +29,21 @@ from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 from cluster.storage.keys import document_of
 
 PORTION_BYTES = 1024 * 1024
-"""Entries or records that are sent to a node at a time, unless a single one is larger."""
+"""The maximum size of the entries or checkpoints in one request to a node, unless a single one is larger."""
 _CREATIONS = (CommandKind.CREATE, CommandKind.FORK)
 
 
 class ArchiveSource:
-    """The archive in one recovery. starts: the first hash of the shards that survivors know. Raises ArchiveDamaged.
+    """A view of the archive for one quorum recovery. The constructor raises ArchiveDamaged.
 
-    histories: the newest entries of every line, and every past. problems, highest_line: see `Catalog`.
+    starts: the first hash of each shard that the survivors know.
+    histories: the newest entries of every timeline, and every restore source.
+    problems, highest_line: see `Catalog`.
     """
 
     def __init__(self, archive: Archive, starts: Mapping[ShardId, int]) -> None:
         self.archive = archive
-        # A survivor that has been away, or a shard that has been idle, needs objects of older days.
+        # A survivor that was offline, or a shard that was idle, needs objects from older days.
         self._catalog = catalog = read_catalog(archive, whole=True)
         self.problems = catalog.problems
         self.highest_line = catalog.highest_line
@@ -80,7 +82,7 @@ class ArchiveSource:
         self.histories += self._pasts
 
     def hidden_entries(self, plan: RecoveryPlan) -> Iterator[Unreadable]:
-        """For each shard of a plan, an unreadable object that may keep it from later entries."""
+        """Yield, for each shard of a plan, an unreadable object that may prevent it from keeping later entries."""
         known = self._known.union(each.shard for each in self.histories)
         ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
         for order in plan.shards if self.problems else ():
@@ -97,33 +99,35 @@ class ArchiveSource:
             yield Unreadable(name, f"the archive {later}, and only those up to {last} can be used: {self.problems[name]}")
 
     def name_unplaced(self, plan: RecoveryPlan) -> RecoveryPlan:
-        """The plan with a caution for each shard of which the archive has entries, but no sign of its range.
+        """Return the plan with a warning about each archived shard that has entries but no known hash range.
 
-        Such a shard was split off an unknown one, so every shard gets the caution that is not in a later line.
+        The parent of such a shard is unknown, so the warning is added to every planned shard that is not in a later timeline.
         """
         placed = self._known.union(each.shard for each in self.histories)
         shards = list(plan.shards)
         for (shard, number), line in sorted(self._catalog.lines.items()):
             last = max([each.last for each in line.segments if each.first <= each.last], default=0)
             if last and shard not in placed:
-                caution = f"the archive has entries of shard {shard} up to {last}, which may be of this range: they are lost"
+                caution = (
+                    f"the archive has entries of shard {shard} up to {last}, which may belong to this range and will be lost"
+                )
                 shards = [each.warned(caution) if each.end and each.kept[0] <= number else each for each in shards]
         return replace(plan, shards=tuple(shards))
 
     def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:
-        """The archived erasures that a plan does not keep, so that what they erased comes back. Raises Unavailable."""
+        """Return the archived erasures that a plan does not keep, whose data therefore reappears. Raises Unavailable."""
         orders = {each.shard: each for each in plan.shards if each.shard != SYSTEM_SHARD}
         oldest = min([each.kept[0] for each in orders.values()], default=math.inf)
 
         def is_kept(note: ErasedName) -> bool:
             order = orders.get(note.shard)
-            if order is None:  # the shard has its quorum, or this recovery or an earlier one has lost its split
+            if order is None:  # the shard has a quorum, or this or an earlier recovery lost its split
                 return note.shard in self._known or note.line < oldest
             return order.origin is Origin.NOTHING or (note.line, order.start, note.entry) <= order.recency
 
         try:
             return list(lost_erasures(self.archive, self._catalog.lines, is_kept))
-        except ArchiveDamaged:  # a damaged note must not prevent a recovery, and its name is enough for a warning
+        except ArchiveDamaged:  # a corrupt marker must not block a recovery, and its name suffices for a warning
             return [note for note in map(parse_erased_name, self.archive.names(ERASED)) if note and not is_kept(note)]
 
     def inherited_isolations(self, shard: ShardId, past: RestoreSource) -> list[Isolation]:
@@ -131,9 +135,9 @@ class ArchiveSource:
         return self._catalog.inherited_isolations(shard, past)
 
     def missing(self, order: ShardRecovery) -> RestoreSource | list[LogSegment]:
-        """What the source of a shard must be sent: the entries that continue a survivor's log, or a whole past.
+        """Return the data to send to a shard's source node: segments that extend a survivor's log, or a whole restore source.
 
-        Raises ArchiveDamaged if the entries turn out not to connect, and Unavailable.
+        Raises Unavailable, and ArchiveDamaged if the segments do not connect to the survivor's log.
         """
         assert order.archived is not None, "the plan uses the archive"
         if order.origin is not Origin.SURVIVOR:
@@ -142,14 +146,15 @@ class ArchiveSource:
         first = _common(self.archive, there, order)
         if there[0].first <= first:
             return [each._replace(first=max(each.first, first)) for each in there if each.last >= first]
-        sure = f"{order.source} is only sure of those up to {order.commit_index}"
-        begins = f"the archive has the entries of shard {order.shard} from {there[0].first} on"
+        sure = f"the known commit index of {order.source} is only {order.commit_index}"
+        begins = f"the archive has the entries of shard {order.shard} only from index {there[0].first}"
         raise ArchiveDamaged(f"{begins}, and {sure}", object=there[0].name)
 
 
 def _widened(archive: Archive, catalog: Catalog, known: Mapping[ShardId, Interval]) -> dict[ShardId, Interval]:
-    """The ranges that the shards have owned at some time. If the archive has neither a base nor the split of a shard, only the
-    documents that its log has created show that it was larger.
+    """Return the widest range that each shard is known to have owned.
+
+    If the archive has neither a base nor the split of a shard, only the documents that its log created reveal a wider range.
     """
     widened, ends = dict(known), sorted({end for _, end in known.values()})
     for shard, (start, end) in known.items():
@@ -169,15 +174,17 @@ def _created_hashes(archive: Archive, entries: Iterable[LogSegment]) -> Iterator
 
 
 def _term_of(archive: Archive, past: RestoreSource) -> Term:
-    """The term of the last entry of a past, or of its base."""
+    """Return the term of a restore source's last entry, or of its base."""
     if past.entries:
         return _last_term(archive, (), past.entries[-1])
     return UNKNOWN_TERM if past.base is None else past.base.end.term
 
 
 def _last_term(archive: Archive, bases: Iterable[Base], end: LogSegment) -> Term:
-    """The term of the last entry. That of an idle shard is in older objects, or deleted there, and a base tells its term. If
-    none does, the entry counts as newer than all others.
+    """Return the term of the last entry.
+
+    An idle shard's last entry is in an older or deleted object, so its term comes from a base. If no base records it, the entry
+    counts as newer than all others.
     """
     runs = archive.entries(end) if end.first <= end.last else []
     terms = [runs[-1].term] if runs else [base.end.term for base in bases if base.name.point == end.last]
@@ -185,9 +192,11 @@ def _last_term(archive: Archive, bases: Iterable[Base], end: LogSegment) -> Term
 
 
 def _common(archive: Archive, there: list[LogSegment], survivor: ShardRecovery) -> LogIndex:
-    """Where to begin. The last entry of the survivor's log comes again if the archive has it too: within one history
-    (`cluster.restore.provenance`) that proves that the two are equal up to there. Otherwise only what the survivor knows to be
-    committed is. After a restart that is little.
+    """Return the first index to send to a survivor.
+
+    If the archive has the survivor's last entry, that entry is sent again: within one history (`cluster.restore.provenance`),
+    it proves that the logs match up to there. Otherwise they are known to match only up to the survivor's commit index, which
+    is low after a restart.
     """
     last = survivor.last_index
     for segment in there:
@@ -199,7 +208,7 @@ def _common(archive: Archive, there: list[LogSegment], survivor: ShardRecovery) 
 
 
 def record_portions(archive: Archive, past: RestoreSource, order: ShardRecovery) -> Iterator[Records]:
-    """The records of the base that belong to the shard, as they are sent. Raises ArchiveDamaged and Unavailable."""
+    """Yield the shard's checkpoints from the base, in request-sized batches. Raises ArchiveDamaged and Unavailable."""
     portion: Records = []
     size = 0
     for _, records in sound(archive.records(past.base)) if past.base is not None else ():
@@ -215,7 +224,7 @@ def record_portions(archive: Archive, past: RestoreSource, order: ShardRecovery)
 
 
 def portions(archive: Archive, segments: Iterable[LogSegment], forks: Iterable[LogIndex] = ()) -> Iterator[Run]:
-    """These entries as they are sent: as many of one term as fit. A portion begins at each of the `forks`.
+    """Yield the entries in request-sized runs of one term each. A new run starts at each index in `forks`.
 
     Raises ArchiveDamaged and Unavailable.
     """

@@ -1,6 +1,7 @@
-"""Decides whether an object that cannot be read may have entries that a restore or a recovery would otherwise keep.
+"""Decides whether an unreadable object may contain entries that a restore or recovery would otherwise keep.
 
-Only its name is known. That of a base has the shard and the entry; that of a log object has only the writer and the day.
+Only the object's name is known. The name of a base has the shard and index, but that of a log object has only the writer and
+the day.
 """
 
 from __future__ import annotations
@@ -16,17 +17,20 @@ from cluster.restore.restore_source import RestoreSource
 
 
 class Unreadable(NamedTuple):
-    """An object that a plan gives up only if the operator says so. reason: what that costs."""
+    """An unreadable object that a plan skips only with the operator's consent.
+
+    reason: a description of the resulting loss.
+    """
 
     name: str
     reason: str
 
 
 def hiding_objects(catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex], known: Container[ShardId]) -> Iterator[str]:
-    """The unreadable objects that may have later entries of a shard than the plan keeps.
+    """Yield the unreadable objects that may contain later entries of a shard than the plan keeps.
 
-    kept: the line and the index of its last entry. known: the shards that the plan knows. Any other may have been split
-    off this one.
+    kept: the timeline and index of the last entry that the plan keeps.
+    known: the shards that the plan knows. Any other shard may have been split off this one.
     """
     if not catalog.problems:
         return
@@ -39,12 +43,13 @@ def hiding_objects(catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex],
 
 
 def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, str]:
-    """By restored shard, an unreadable object that may have later entries of it, up to the moment that is restored.
+    """Return, by restored shard, an unreadable object that may contain later entries up to the target time.
 
-    A shard that ends before a gap has given those up already. What a consistent cut omits is reported with the cut.
+    A shard that ends before a gap has already given up those entries, and entries after a consistent cut are reported with the
+    cut.
 
-    A gap in the numbers of a node's objects counts only for the shards whose newest entries that node has shipped. Such a gap
-    stays after the cluster has repaired a rollback of the store, and that archive is complete.
+    A gap in a node's sequence numbers counts only for the shards whose newest entries that node shipped. Such a gap remains
+    after the cluster has repaired a rollback of the store, even though the archive is complete again.
     """
     if not catalog.problems:
         return {}
@@ -78,10 +83,13 @@ def _is_later(base: BaseName, shard: ShardId, kept: tuple[int, LogIndex], known:
 
 
 def _supersedes(readable: LogName, unreadable: LogName) -> bool:
-    """Whether an object was written after another, so that it shows how far its shards had got. Clocks differ at midnight."""
+    """Whether `readable` was written after `unreadable`, and so shows how far its shards had advanced.
+
+    Objects of different nodes must be more than a day apart, because clocks disagree around midnight.
+    """
     if readable.node == unreadable.node:
         return (readable.boot, readable.number) >= (unreadable.boot, unreadable.number)
     try:
         return (date.fromisoformat(readable.day) - date.fromisoformat(unreadable.day)).days > 1
-    except ValueError:  # no node has given that name
+    except ValueError:  # not a valid date, so no node wrote this name
         return False

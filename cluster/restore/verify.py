@@ -1,4 +1,4 @@
-"""Reads every object of an archive, and says what is wrong with it, or stands in the way of a restore."""
+"""Reads every object in an archive, and reports corruption and anything else that would prevent a restore."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from cluster.restore.restore import Plan, checked, planned
 
 
 def verify(archive: Archive) -> Catalog:
-    """The catalog of the whole archive. Raises Unavailable."""
+    """Verify the whole archive and return its catalog, which lists the problems. Raises Unavailable."""
     return verify_with_plan(archive)[0]
 
 
 def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
-    """The same with the plan for the newest moment; None if a restore without options is refused."""
+    """Like `verify`, but also return the plan for the latest state, or None if a restore without options would be rejected."""
     catalog = read_catalog(archive, whole=True)
     bases = [base for line in catalog.lines.values() for base in line.bases]
     exclude_damaged(archive, catalog, bases)
@@ -29,7 +29,7 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     packs = archive.names(PACKS)
     _note_wrong(catalog, archive.packs(packs))
     for name in used.difference(packs):
-        catalog.problems[name] = f"{name} is missing, and no disk has the documents in it"
+        catalog.problems[name] = f"{name} is missing, and it held the only copy of its cold documents"
     _note_wrong(catalog, archive.bundles(archive.names(CODE)))
     old = [name for name in archive.names(HISTORY) if parse_history_name(name) is not None]
     _note_wrong(catalog, archive.each(old, lambda name, body: decode_history(name, body, archive.cluster)))
@@ -43,12 +43,12 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     for name in archive.names(""):
         known = name == KEY or name.startswith((LOGS, BASES, CODE, FILES, NODES, RESTORES))
         if not (known or is_pack_name(name) or parse_history_name(name) or parse_hint(name) or parse_erased_name(name)):
-            catalog.problems[name] = f"{name} is no name that a node gives"
+            catalog.problems[name] = f"{name} is not a valid name for an archive object"
     return catalog, plan
 
 
 def _verify_files(archive: Archive, catalog: Catalog) -> set[str]:
-    """Read all large files, and find out whether those are complete that the newest bases name. Returns the complete ones."""
+    """Read all large files, check that those referenced by the newest bases are complete, and return the complete ones."""
     sizes = complete_files(archive, archive.names(FILES), catalog.note_wrong)
     catalog.files, catalog.file_bytes = len(sizes), sum(sizes.values())
     newest = {base.name.shard: base for _, line in sorted(catalog.lines.items()) for base in sorted(line.sources)}
@@ -58,7 +58,7 @@ def _verify_files(archive: Archive, catalog: Catalog) -> set[str]:
 
 
 def _note_wrong(catalog: Catalog, contents: Iterable[tuple[str, object]]) -> None:
-    """Note which of these objects cannot be used."""
+    """Record the unusable objects in the catalog."""
     for name, content in contents:
         if isinstance(content, ArchiveDamaged):
             catalog.note_wrong(name, content)

@@ -233,7 +233,7 @@ def test_which_of_two_clusters_is_asked_and_not_guessed(archive: Path, tmp_path:
     asked = moot("restore", archive, tmp_path / "n1")
     assert (asked.exit_code, CLUSTER in asked.output, other in asked.output) == (2, True, True)
     foreign = moot("verify", archive, "--cluster", other)
-    assert (foreign.exit_code, f"is of cluster {CLUSTER}" in foreign.output) == (1, True)
+    assert (foreign.exit_code, f"belongs to cluster {CLUSTER}" in foreign.output) == (1, True)
     assert moot("restore", archive, tmp_path / "n1", "--cluster", CLUSTER).exit_code == 0
 
 

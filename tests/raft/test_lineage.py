@@ -39,7 +39,7 @@ def test_a_new_line_is_later_and_bounded(line: int) -> None:
 
 @pytest.mark.parametrize(("forks", "lines"), [((), (5,)), ((1, 2), (7, 7)), ((1,), (0,)), ((1,), (LINE_MAX + 1,))])
 def test_inconsistent_line_numbers_are_refused(forks: tuple[int, ...], lines: tuple[int, ...]) -> None:
-    with pytest.raises(InvalidRequest, match="lineage number"):
+    with pytest.raises(InvalidRequest, match="timeline number"):
         decode(encode(Configuration((1,), recovered=forks, lines=lines)))
 
 

@@ -125,9 +125,9 @@ def test_a_gap_is_named_unless_a_base_is_behind_it() -> None:
     bucket = Bucket()
     bucket.log(1, 10)
     bucket.log(21, 30)
-    assert bucket.missing() == "shard 1 lacks the entries 11 to 20"
+    assert bucket.missing() == "shard 1 is missing entries 11 to 20"
     bucket.base(19, 19)
-    assert bucket.missing() == "shard 1 lacks the entries 20 to 20"
+    assert bucket.missing() == "shard 1 is missing entries 20 to 20"
     bucket.base(20, 22)
     assert entries(bucket.past()) == [(1, 21, 30)]
 
@@ -253,7 +253,7 @@ def test_damaged_foreign_and_missing_objects_are_named_and_not_used() -> None:
     del bucket.objects[base.records(0)]
     catalog = bucket.catalog()
     assert set(catalog.problems) == {damaged, foreign, "log/notes.txt", base.end}
-    assert f"{foreign} is of cluster aa" in catalog.problems[foreign]
+    assert f"{foreign} belongs to cluster aa" in catalog.problems[foreign]
     assert f"{base.records(0)} is missing" in catalog.problems[base.end]
     assert entries(bucket.past()) == [(1, 1, 10)]
 
@@ -265,7 +265,7 @@ def test_a_missing_object_is_noticed_even_if_nothing_follows_its_entries() -> No
     next_one = bucket.log(1, 3, shard=0)
     del bucket.objects[lost]
     catalog = bucket.catalog()
-    assert catalog.problems == {next_one: f"{next_one} follows number 1: what was between them is missing"}
+    assert catalog.problems == {next_one: f"{next_one} follows sequence number 1: the log objects in between are missing"}
     assert catalog.pasts()[1] == {}, "it does not stand in the way of what is there"
 
 
@@ -280,7 +280,7 @@ def test_what_is_deleted_behind_the_oldest_base_is_not_missed() -> None:
     catalog = verify(Archive(bucket, CLUSTER))
     assert (catalog.gaps, [name for name in catalog.problems if name.startswith("log/")]) == ([], [])
     del bucket.objects[names[3]]
-    assert verify(Archive(bucket, CLUSTER)).gaps == ["shard 1 lacks the entries 31 to 40"]
+    assert verify(Archive(bucket, CLUSTER)).gaps == ["shard 1 is missing entries 31 to 40"]
 
 
 def test_entries_that_differ_are_not_used() -> None:
@@ -289,7 +289,7 @@ def test_entries_that_differ_are_not_used() -> None:
     one, other = bucket.log(1, 10), bucket.log(5, 12, payload=encode_entry(Entry(1, 7, bytes(32), [])))
     catalog = bucket.catalog()
     assert f"{one} and {other} have different entries 5 to 10 of shard 1" in catalog.problems[one]
-    assert catalog.pasts()[1][ShardId(1)] == "nothing of shard 1 can be used"
+    assert catalog.pasts()[1][ShardId(1)] == "the archive has no usable data for shard 1"
 
 
 def test_verify_reads_what_restoring_would_not_need() -> None:

@@ -234,7 +234,7 @@ def test_a_base_that_was_read_while_commands_ran_needs_their_entries(monkeypatch
     assert bank.plan().unverified == []
     bank.keep_entries(1, base.point + 1, end.through - 1)
     for latest in (False, True):
-        assert "was read while commands ran" in bank.plan(latest=latest).unverified[0]
+        assert "was taken while commands ran" in bank.plan(latest=latest).unverified[0]
 
 
 @pytest.mark.parametrize("missing", ["a cause of the parent", "the split"])
@@ -301,7 +301,7 @@ def test_the_cut_does_not_cost_a_document_whose_history_was_erased(monkeypatch: 
     bank.archived(a)
     bank.lose_after(bank.shard_of(a), last)
     assert bank.restored().coins(b) == [FULL + 10]
-    assert "an erasure needs it" in bank.plan().unverified[0]
+    assert "erasure requires it" in bank.plan().unverified[0]
 
 
 def test_a_base_right_after_a_gap_is_restored_with_a_warning() -> None:

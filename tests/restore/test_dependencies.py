@@ -107,7 +107,7 @@ def test_a_pack_without_a_digest_counts_only_if_it_has_the_records_of_its_stubs(
     store.objects[name] = encode_pack("", 2, name, Pack([(stored, earlier)], []))
     assert [each for each, damage in BaseChecks(archive).read(*base) if damage] == [name]
     plan = plan_restore(archive)
-    assert "another history" in plan.catalog.problems[name]
+    assert "different history" in plan.catalog.problems[name]
     assert plan.pasts[shard_of(world)].base != base
 
 

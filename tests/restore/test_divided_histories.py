@@ -100,7 +100,7 @@ def test_a_split_that_the_archive_lacks_is_kept_if_a_history_was_erased_after_it
     cluster.erase(HIGH)
     cluster.lose_after(PARENT, before)
     assert cluster.restored() == [[7], [7]]
-    assert cluster.plan().unverified[0] == "the archive lacks the split that created shard 2, but an erasure needs that shard"
+    assert cluster.plan().unverified[0].startswith("the split that created shard 2 is not archived, but the shard is kept")
 
 
 def test_a_document_that_is_omitted_for_the_erasure_of_its_history_is_reported() -> None:

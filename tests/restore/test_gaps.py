@@ -37,7 +37,7 @@ def test_only_the_shard_with_the_gap_ends_before_it() -> None:
     cluster.add(10, LOW, HIGH)
     assert cluster.plan(before_gaps=True).catalog.before_gaps == {}
     gap_after(cluster.store, PARENT, last)
-    with pytest.raises(ArchiveDamaged, match=r"shard 1 lacks the entries .* --before-gaps"):
+    with pytest.raises(ArchiveDamaged, match=r"shard 1 is missing entries .* --before-gaps"):
         cluster.plan()
     assert cluster.restored(before_gaps=True) == [[7, 8], [7, 8, 9, 10]]
     assert cluster.plan(before_gaps=True).catalog.before_gaps == {PARENT: pytest.approx(until_ms, abs=500)}

@@ -47,7 +47,7 @@ def test_the_parent_line_fills_no_gap_from_the_fork_on() -> None:
     bucket, lineage = Bucket(), UNFORKED.forked(25, FIRST)
     log(bucket, 1, 60)
     log(bucket, 26, 40, lineage)
-    assert bucket.missing() == "shard 1 lacks the entries 1 to 25"
+    assert bucket.missing() == "shard 1 is missing entries 1 to 25"
     log(bucket, 25, 25, lineage)
     assert path(bucket.past()) == [(1, 0, 1, 24), (1, FIRST, 25, 25), (1, FIRST, 26, 40)]
 
@@ -94,7 +94,7 @@ def test_a_gap_before_the_entries_of_such_a_line_is_reported() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
     log(bucket, 23, 24, UNFORKED.forked(30, FIRST))
-    assert bucket.missing() == "shard 1 lacks the entries 21 to 22"
+    assert bucket.missing() == "shard 1 is missing entries 21 to 22"
 
 
 def test_such_a_line_does_not_hide_a_parent_that_ended_days_before() -> None:
@@ -155,7 +155,7 @@ def test_a_child_that_is_split_off_again_begins_in_the_new_line() -> None:
     inherited = [(1, 0, 1, 9), (1, FIRST, 10, 10), (1, FIRST, 11, 11)]
     assert path(bucket.past(2)) == inherited
     log(bucket, 17, 18, lineage, shard=2)
-    assert bucket.missing(2) == "shard 2 lacks the entries 1 to 16"
+    assert bucket.missing(2) == "shard 2 is missing entries 1 to 16"
     log(bucket, 12, 16, lineage, shard=2)
     assert path(bucket.past(2)) == [*inherited, (2, FIRST, 12, 16), (2, FIRST, 17, 18)]
 
@@ -195,7 +195,7 @@ def test_a_gap_in_a_new_line_is_refused_until_it_has_a_base() -> None:
     add(client, store, 50)
     store.away, store.refuses = False, lambda name: name.startswith(BASES)
     store.run(10_000)
-    with pytest.raises(ArchiveDamaged, match="lacks the entries"):
+    with pytest.raises(ArchiveDamaged, match="is missing entries"):
         restored(store)
     store.refuses = lambda name: False
     store.run(30_000)

@@ -61,7 +61,7 @@ def test_entries_refute_an_archive_that_no_node_has_read(first: int, second: int
     world, store = gone_back(first)
     store.away = True
     add(world.client(), store, second)
-    check_refused(store, lose_majority(world), "they differ in entry")
+    check_refused(store, lose_majority(world), "they differ at entry")
 
 
 def test_a_survivor_that_starts_alone_from_an_old_copy_continues_with_the_archive() -> None:

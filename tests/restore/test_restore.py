@@ -93,7 +93,7 @@ def test_documents_that_had_left_the_disks_come_back_too(monkeypatch: pytest.Mon
     assert reply.failure is None
     pack = store.names(PACKS)[0]
     del store.objects[pack]
-    assert "no disk has" in verify(Archive(store, "")).problems[pack]
+    assert "held the only copy" in verify(Archive(store, "")).problems[pack]
     again = restored(store, cluster_id=b"another")  # from older bases
     assert {key: record(again, key) for key in KEYS} == before
 
@@ -385,7 +385,7 @@ def test_a_split_that_only_bases_show_is_restored(latest: bool) -> None:
         store.objects[name] = encode_log("", 1, [each for each in pieces if each[0].shard != PARENT or each[0].first > born])
     check_equal(restored(store, latest=latest), world)
     forget_bases(store, CHILD)
-    with pytest.raises(ArchiveDamaged, match=f"shard {CHILD} lacks the entries"):
+    with pytest.raises(ArchiveDamaged, match=f"shard {CHILD} is missing entries"):
         restored(store, latest=latest)
 
 
@@ -510,7 +510,7 @@ def test_a_moment_before_the_oldest_bases_is_refused() -> None:
         assert newest.point == world.leader_of(shard).core.replicas[shard].applied
     fill(client, store, 1, first=5)
     store.run(200)
-    with pytest.raises(InvalidRequest, match="the archive reaches back to"):
+    with pytest.raises(InvalidRequest, match="reaches back to"):
         plan_restore(Archive(store, ""), at_ms)
 
 

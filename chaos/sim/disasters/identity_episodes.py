@@ -23,7 +23,7 @@ N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
 LOST_COMMANDS = 40
 SHELVING_ROUNDS = 5
-REMEDY = "set another `archive`"
+REMEDY = "set a different `archive`"
 
 
 async def old_directories(stage: Stage) -> None:

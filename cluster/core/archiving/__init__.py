@@ -1,27 +1,27 @@
-"""Ships what the shards led here have to an archive in an object store.
+"""Continuous backup: ships the shards that this node leads to the archive, and reads archived data back.
 
-archiver   the whole: what is kept for the archive, what is told to other nodes
-identity   which archive the store is
-ownership  whether it holds this cluster's history
-survey     who has written to it, and what they shipped last
-known      the shards and lines that this cluster can explain
-evidence   what a recovery needs to answer the same question
-audit      whether it still has what it has acknowledged
-scrub      whether that can still be read
-metadata  whether it has the decisions that a restore needs
-uploads    objects on their way to the store, and what is tried again
-logs       committed log entries
-erasures   notes of what the entries have erased
-bases      the records of one shard after the other
-files      large files
-history    old commands, before they are deleted from the disks
-packing    documents that nobody uses leave the disks
-fetching   and come back when somebody does
-lost_files large files that no node has come back
-lost_packs packs that the archive lacks or has damaged
-lost_code  code that no node has comes back
-downloads  objects that are wanted of the store
-base_queue which shard is next
-code       bundles
-config     intervals and bounds
+archiver    coordinates the other modules, holds back log truncation, and reports progress to followers
+identity    determines which archive the store contains
+ownership   checks that the archive holds this cluster's history
+survey      samples an archive's writers and their newest entries
+known       the shards and timelines that this cluster's metadata accounts for
+evidence    collects a survivor's evidence for the same check in a recovery
+audit       checks that acknowledged objects still exist
+scrub       reads objects back to detect corruption
+metadata    tracks whether the cluster metadata that a restore needs is archived
+uploads     the upload queue, with retries
+logs        ships committed log entries
+erasures    creates the erasure markers for shipped entries
+bases       writes base backups, one shard at a time
+files       ships large files
+history     archives old commands before they are deleted from disk
+packing     offloads cold documents to the archive
+fetching    loads cold documents again on demand
+lost_files  fetches large files that no node has
+lost_packs  detects missing and corrupt packs
+lost_code   fetches bundles that no node has
+downloads   the download queue
+base_queue  schedules the next base backup
+code        ships bundles
+config      intervals, rates and limits
 """

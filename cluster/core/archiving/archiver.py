@@ -1,13 +1,13 @@
-"""Ships what the shards led here have to the archive, and keeps every log until that has arrived.
+"""Ships the shards that this node leads to the archive, and retains every log entry until it is archived.
 
-The leader tells the other replicas how far the archive is, because each cuts its own log. If the store is away for so long that
-a node keeps more than it may, logs are cut all the same. Then the archive has a gap, and a new base is written behind it.
-Commands never wait for the store.
+Each replica truncates its own log, so the leader reports its archiving progress (`Archived`) to the followers. If the store is
+unavailable for so long that a node exceeds its backlog limit, logs are truncated anyway. The archive then has a gap, and the
+leader writes a new base after it. Commands never wait for the store.
 
-`Archived` names the archive that it is about. A leader that finds another one in the store starts over with its shard. So does
-one whose audit finds that the store has lost or damaged an object.
+`Archived` includes the id of the archive that it describes. A leader that finds a different id in the store *starts over*: it
+discards the shard's progress and archives the shard again. It does the same if an audit finds a missing or corrupt object.
 
-Invariant: `Archived.base` is only ever the point of a base behind which all entries up to `Archived.through` have arrived.
+Invariant: `Archived.base` is always the point of a base after which all entries up to `Archived.through` are archived.
 """
 
 from __future__ import annotations
@@ -50,14 +50,16 @@ from cluster.shard.model.files import Files
 from cluster.shard.replica import ShardReplica
 
 FIRST_BYTES: Final = 4 * 1024
-"""Read to find the time of an entry. A new leader's own entries have none."""
+"""How much of the log to read to find an entry with a timestamp. A new leader's no-op entries have none."""
 
 
 class Archiver:
-    """bundle: a bundle of code by its hash, if this node has it. entropy: n random bytes.
+    """The node's coordinator for continuous backup, which drives the shippers, audits and cold storage of all its shards.
 
-    knows_archive: whether a node understands what it is told here. Older releases do not. gaps: how often the archive lacks
-    entries between others, of shards that this node has led since it started.
+    bundle: returns a bundle by its hash, or None if this node does not have it.
+    entropy: returns the given number of random bytes.
+    knows_archive: whether a node understands progress reports. Older releases do not.
+    gaps: the number of gaps that the archived logs of shards led here have acquired since this node started.
     """
 
     def __init__(
@@ -85,7 +87,7 @@ class Archiver:
             cluster, config.address, own, self.uploads, self.downloads, entropy, config.check_every_ms, admits, self._confirmed
         )
         self._unseen: list[ShardId] = []
-        """Shards that have not been looked at since the archive was identified."""
+        """The shards that have not been examined since the archive was identified."""
         self._lost_packs = LostPacks(cluster, self.downloads)
         self._metadata = NeededMetadata(context.metadata)
         code = self._code = CodeShipper(cluster, bundle, context.programs.missing, self.uploads, self.downloads)
@@ -114,19 +116,20 @@ class Archiver:
         )
         self._lost_files = LostFiles(context, files, self.downloads, config.file_bytes_per_second)
         self._archiving: dict[NodeId, bytes] = {}
-        """The id of the archive that each other node has last reported, since it connected."""
+        """The archive id that each peer has last reported on its current connection."""
         self._fetcher = Fetcher(context, self.downloads, self._pack_lost)
         self._packer = Packer(context, config, boot, self.uploads, self.downloads, self._shares_archive, self.tell)
 
     # -- the turn ----------------------------------------------------------------------------------------------------
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
-        """A replica was opened or changed."""
+        """React to a replica that was opened or has changed."""
         hold = replica.archive
         if hold is None:
             archived = replica.stored.archived()
             hold = replica.archive = LogHold(archived, self._backlog)
-            hold.commands_based = replica.commands_run - max(0, replica.applied - archived.base)  # one an entry, or more
+            # assumes one command per entry
+            hold.commands_based = replica.commands_run - max(0, replica.applied - archived.base)
         lineage, before = replica.raft.configuration.lineage, hold.archived
         hold.fork = lineage.fork
         if before.line < lineage.line:
@@ -153,19 +156,22 @@ class Archiver:
             self.files.look_at(replica)
 
     def _start_over(self, replica: ShardReplica, hold: LogHold, now_ms: float) -> None:
-        """What is known of a shard is not true of this store. The marks stay: they are about the log."""
+        """Discard a shard's archiving progress, which does not hold for this store.
+
+        The marks describe the log, so they stay.
+        """
         has_files = True
         with suppress(StorageDamaged):
             has_files = bool(replica.stored.named_files(b"", 1)[0]) or any(self._files.store.hashes())
         before = hold.archived
         anew = Archived(before.line, marks=before.marks, archive=self.identity.id, files_checked=not has_files)
-        # Entries that this archive has lost cannot be shipped again if the log is cut. Erasures may be among them.
+        # If the log is truncated, entries that this archive has lost cannot be shipped again. They may include erasures.
         gap = before.archive == self.identity.id and (before.gap or replica.raft.snapshot.index > 0)
         self._note(replica, hold, replace(anew, refills=before.refills + 1, gap=gap), math.inf)
         self.files.look_again(replica.id)
 
     def _lost(self, replica: ShardReplica, now_ms: float) -> None:
-        """The store has lost an object of a shard. While its id is unknown, the next id decides what follows."""
+        """Start over with a shard because the store lost one of its objects. If the archive id is unknown, wait for the id."""
         if self.identity.id and replica.archive is not None and replica.serves:
             self._bases.abandon(replica.id)
             self._packer.start_over(now_ms)
@@ -174,13 +180,13 @@ class Archiver:
             self.tell([replica])
 
     def _pack_lost(self, replica: ShardReplica, pack: str, now_ms: float) -> None:
-        """A document cannot come back from its pack. After starting over, the shard's next base reads all its packs."""
+        """Handle an unreadable pack. After starting over, the shard's next base verifies all its packs."""
         if self.identity.id and replica.serves and replica.id not in self._lost_packs.missing:
             self._lost_packs.missing[replica.id] = pack
             self._lost(replica, now_ms)
 
     def _intact(self, replica: ShardReplica, audited: Archived) -> None:
-        """An audit has found a shard's objects. The next one begins with the newest of its logs."""
+        """Record a passed audit. Of the audited log objects, only the newest is checked again."""
         assert replica.archive is not None, "archiving is on"
         archived = replica.archive.archived
         logs = tuple([name for name in archived.logs if name not in audited.logs[:-1]])
@@ -191,14 +197,14 @@ class Archiver:
         self.identity.read_by(at_ms)
 
     def _refuted(self, replica: ShardReplica, archive: bytes) -> None:
-        """The archive with this id holds another history of a shard."""
+        """Record that the archive with this id holds a different history of the shard."""
         assert replica.archive is not None, "archiving is on"
         self._note(replica, replica.archive, replace(replica.archive.archived, foreign=archive), math.inf)
         if replica.serves:
             self.tell([replica])
 
     def _confirmed(self, is_new: bool, now_ms: float) -> None:
-        """The id of the archive was read. is_new: nothing that this process has stored so far is known to be there."""
+        """Run the periodic checks after reading the archive id. If `is_new`, earlier uploads may not be in this archive."""
         if is_new:
             self._code.start_over()
             self._auditor.start_over()
@@ -210,13 +216,15 @@ class Archiver:
         self._code.ship(self._logs.overdue)
         self._code.audit(self._context.metadata.codes)
         self._auditor.begin_round()
-        if not is_new:  # `Archived` may still be about another archive
+        if not is_new:  # otherwise `Archived` may still describe another archive
             self._scrubber.begin_round(now_ms)
         self._bases.look_for_packs()
 
     def _oldest_ms(self, replica: ShardReplica, hold: LogHold, now_ms: float) -> float:
-        """When the first entry was logged that the archive lacks. Its own time says so: another node may have led then, or this
-        one was restarted.
+        """Return when the oldest unarchived entry was logged.
+
+        This uses the entry's own timestamp, because another node may have been the leader or this node may have restarted
+        since.
         """
         first = LogIndex(max(hold.archived.through, replica.raft.snapshot.index) + 1)
         with suppress(StorageDamaged):
@@ -227,7 +235,7 @@ class Archiver:
         return now_ms
 
     def tick(self, now_ms: float) -> None:
-        """Ship what is due, for one slice of time."""
+        """Do the archiving work that is due, for one time slice."""
         expired = self._context.slice()
         if self._backlog.bytes > self._config.backlog_bytes:
             self._release()
@@ -255,7 +263,7 @@ class Archiver:
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work to do."""
         fetching_ms = min(self._fetcher.deadline_ms, self._lost_files.deadline_ms)
         if self.uploads.ended:
             return fetching_ms
@@ -267,11 +275,11 @@ class Archiver:
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn goes on with something, or has something to hand out."""
+        """Whether work remains for the next turn."""
         return self._logs.busy and bool(self.identity.id)
 
     def _release(self) -> None:
-        """Let the longest logs be cut, until a quarter of the room is free."""
+        """Allow the longest logs to be truncated until the backlog is at most three quarters of its limit."""
         holds = [replica.archive for replica in self._context.replicas.values() if replica.archive is not None]
         for hold in sorted(holds, key=lambda hold: -hold.bytes):
             if self._backlog.bytes <= self._config.backlog_bytes * 3 // 4:
@@ -281,25 +289,25 @@ class Archiver:
     # -- the owner and other nodes -----------------------------------------------------------------------------------
 
     def take_uploads(self) -> list[Upload]:
-        """The objects that are to be stored now. Each is answered by a method of `uploads`."""
+        """Return the objects to upload now. The caller reports each result to `uploads`."""
         return self.uploads.take() if self.uploads.outgoing else []
 
     def take_downloads(self) -> list[Download]:
-        """The objects that are to be read now. Each is answered by `downloads.answered`."""
+        """Return the objects to download now. The caller reports each result to `downloads.answered`."""
         return self.downloads.take() if self.downloads.outgoing else []
 
     def disconnected(self, node: NodeId) -> None:
-        """A node may come back without an archive."""
+        """Forget a peer's archive id, because the peer may restart without an archive."""
         self._archiving.pop(node, None)
 
     def _shares_archive(self, node: NodeId) -> bool:
-        """Whether another node has reported the same archive as this one's."""
+        """Whether a peer has reported the same archive id as this node's."""
         return bool(self.identity.id) and self._archiving.get(node) == self.identity.id
 
     def on_item(self, node: NodeId, item: ArchivedItem, now_ms: float) -> None:
-        """The leader of some shards tells how far the archive is.
+        """Handle a leader's report of its archiving progress.
 
-        Where documents may leave the disks, it gets an answer. So it knows that this node could bring them back.
+        If cold storage is enabled, the reply shows the leader that this node could load offloaded documents.
         """
         self._archiving[node] = item.archive
         if self._config.cold_after_ms and any(self._is_led_by(node, shard) for shard, _ in item.shards):
@@ -318,34 +326,32 @@ class Archiver:
         return replica is not None and replica.leader_node == node
 
     def lag_ms(self, now_ms: float) -> float:
-        """The age of the oldest entry that shards led here have and the archive lacks."""
+        """Return the age of the oldest unarchived entry in the shards that this node leads."""
         replicas = self._context.replicas.values()
         since = [replica.archive.since_ms for replica in replicas if replica.serves and replica.archive is not None]
         return now_ms - min([now_ms, *since])
 
     @property
     def cut(self) -> list[ShardId]:
-        """Shards whose log may be cut here although the archive lacks some of it, and those led here that need a base after
-        a gap.
-        """
+        """The shards whose unarchived log may be truncated here, and the shards led here that need a base after a gap."""
         replicas = self._context.replicas.values()
         return [each.id for each in replicas if each.archive and (each.archive.released or self._has_gap(each, each.archive))]
 
     @property
     def without_base(self) -> list[ShardId]:
-        """Shards led here that have no base in this archive yet, or none after a gap."""
+        """The shards led here that have no base in this archive, or none after a gap."""
         return [replica.id for replica in self._context.replicas.values() if replica.serves and not self._has_base(replica)]
 
     @property
     def without_packs(self) -> list[ShardId]:
-        """Shards led here with shelved documents whose packs the archive lacks or has damaged."""
+        """The shards led here that have cold documents in missing or corrupt packs."""
         return [shard for shard in self.without_base if shard in self._lost_packs.missing]
 
     @property
     def restorable(self) -> list[ShardReplica]:
-        """Shards led here that are known to be restorable from this archive.
+        """The shards led here that are known to be restorable from this archive.
 
-        A new leader knows that only when it has shipped an entry of its own term: the last one may have left a gap unreported.
+        A new leader must first ship an entry of its own term, because its predecessor may have left an unreported gap.
         """
         if not self.owns_archive or not self._code.intact or not self._code.has(self._logs.overdue):
             return []
@@ -356,27 +362,27 @@ class Archiver:
 
     @property
     def trouble(self) -> str:
-        """Why the store did not take or give the last object; empty if it did."""
+        """The error of the last request to the store; empty if it succeeded."""
         return self.uploads.trouble or self.identity.trouble or self._ownership.trouble or self._auditor.trouble
 
     @property
     def ended(self) -> str:
-        """Why this node ships nothing until an operator acts; empty if there is no such reason."""
+        """Why this node has stopped archiving until an operator intervenes; empty if it has not."""
         return self.uploads.ended or self._ownership.objection
 
     @property
     def owns_archive(self) -> bool:
-        """Whether the store is known to hold this cluster's history. Only then may this node delete from it."""
+        """Whether the store is known to hold this cluster's history. This node may delete objects only if it is."""
         return bool(self.identity.id) and not self.ended
 
     def _has_gap(self, replica: ShardReplica, hold: LogHold) -> bool:
-        """Whether a shard is led here, and has a gap in this archive or will get one with its next entries."""
+        """Whether a shard led here has a gap in this archive, or will have one when its next entries are shipped."""
         archived = hold.archived
         is_cut = 0 < max(archived.through, archived.base) < replica.raft.snapshot.index
         return replica.serves and archived.archive == self.identity.id and (archived.gap or is_cut)
 
     def _has_base(self, replica: ShardReplica) -> bool:
-        """Whether a shard has a base in this archive, and its log still has all entries that are to follow there."""
+        """Whether a shard has a base in this archive, and its log still has all unarchived entries after that base."""
         if replica.archive is None:
             return False
         archived = replica.archive.archived
@@ -384,7 +390,7 @@ class Archiver:
         return is_here and archived.base > 0 and replica.raft.snapshot.index <= max(archived.through, archived.base)
 
     def _arrived(self, shipped: LogObject, now_ms: float) -> None:
-        """An object with log entries has arrived."""
+        """Advance the progress of the shards in a log object that has been uploaded."""
         self._auditor.log_stored(shipped.name)
         told = []
         for part in shipped.parts:
@@ -398,7 +404,7 @@ class Archiver:
             self.gaps += 0 < before.through < part.first - 1
             base, gap = before.base, before.gap
             if part.first > max(before.through, base) + 1:
-                # The log in a new archive begins anywhere. That of a new line continues the parent line up to the fork.
+                # The log in a new archive may start at any index. A new timeline continues its parent's log up to the fork.
                 gap |= bool(before.through or base) or (not before.refills and part.first > replica.archive.fork)
                 base = LogIndex(0)
                 self._bases.gap(part.shard, part.first)
@@ -412,9 +418,11 @@ class Archiver:
         self.tell(told)
 
     def _unreadable(self, replica: ShardReplica, error: StorageDamaged, now_ms: float) -> None:
-        """An entry that the archive lacks cannot be read here. If the other voters can go on alone, they replace this replica:
-        they have the entry. If there are too few for that, the log may be cut: the archive gets a gap, and a new base behind
-        it. Otherwise this replica goes on until enough of the others are back.
+        """Handle an unarchived entry that is unreadable on this node.
+
+        If the other voters have a quorum, they replace this replica, since they have the entry. If the shard has too few voters
+        for that, the log may be truncated, and the archive gets a gap followed by a new base. Otherwise this replica continues
+        until enough voters have returned.
         """
         configuration = replica.raft.configuration
         nodes = dict(configuration.places)
@@ -426,7 +434,7 @@ class Archiver:
             replica.archive.release()
 
     def _written(self, base: Base, now_ms: float) -> None:
-        """A base is complete."""
+        """Record a completed base."""
         replica, point = base.replica, base.name.point
         assert replica.archive is not None, "archiving is on"
         marks, cold_ms = replica.archive.archived.marks, self._config.cold_after_ms
@@ -442,14 +450,16 @@ class Archiver:
         self.tell([replica])
 
     def _files_checked(self, replica: ShardReplica) -> None:
-        """The archive has all large files of a shard."""
+        """Record that all large files of a shard are in the archive."""
         assert replica.archive is not None, "archiving is on"
         self._note(replica, replica.archive, replace(replica.archive.archived, files_checked=True), math.inf)
         self.tell([replica])
 
     def tell(self, replicas: list[ShardReplica]) -> None:
-        """Tell the other replicas of these shards how far the archive is: when that has changed, one got a snapshot, or one may
-        have missed it.
+        """Report the archiving progress of these shards to their other replicas.
+
+        This is needed when the progress changes, when a follower receives a snapshot, and periodically in case a report was
+        lost.
         """
         told: dict[NodeId, list[tuple[ShardId, Archived]]] = {}
         for replica in replicas:
@@ -461,8 +471,8 @@ class Archiver:
             self._context.turn.send_now(node, ArchivedItem(shards, self.identity.id))
 
     def _note(self, replica: ShardReplica, hold: LogHold, archived: Archived, at_ms: float) -> None:
-        # An earlier base may contain an abandoned run (`cluster.restore.abandoned`). Or it may contain the state that a heal
-        # has outvoted, or be replayed to it: a heal carries no record.
+        # A base from before an unsafe isolation may contain abandoned commands (`cluster.restore.abandoned`). A base from
+        # before a heal may contain the outvoted state or replay to it, because a heal carries no checkpoint.
         if archived.base < max(replica.isolations.unsafe_at, archived.healed):
             archived = replace(archived, base=LogIndex(0))
         if hold.archived.foreign and not archived.foreign:
@@ -474,7 +484,7 @@ class Archiver:
 
 
 def _has_shipped(replica: ShardReplica) -> bool:
-    """Whether the archive has an entry of a leader's own term."""
+    """Whether an entry of the leader's own term is archived."""
     assert replica.archive is not None, "archiving is on"
     raft, through = replica.raft, replica.archive.archived.through
     return raft.snapshot.index <= through <= raft.last_index and raft.term_of(through) == raft.term

@@ -1,16 +1,18 @@
-"""Checks that the store still has what it has acknowledged.
+"""Audits the store: checks that objects that it acknowledged still exist.
 
-An unchanged id does not prove that: a bucket can be rolled back to a backup, and a slow deletion removes what the nodes have
-stored since it removed the id. Both lose whole folders or everything after some moment, so a few objects are evidence enough.
+An unchanged archive id does not prove that. A bucket can be rolled back to a backup, and a slow bulk deletion can remove
+objects that the nodes uploaded after it removed the id. Both lose whole prefixes, or everything after some time, so a small
+sample is enough.
 
-A rollback may be followed by further objects. So a log object is forgotten only when it was found after its successor had
-arrived. Until then `Archived.logs` names it, which survives restarts and elections. If there are too many to name, the
-shard starts over once the store answers again.
+New uploads may follow a rollback. A log object is therefore checked until it has been found after its successor was uploaded.
+Until then it is listed in `Archived.logs`, which survives restarts and elections. If that list overflows, the shard starts over
+once the store responds again.
 
-The newest objects do not show that older ones are gone, as after a lifecycle rule or the loss of a day's folder. So
-`Archived.days` names the first log object after the base, and the first of each later day.
+The newest objects do not reveal the loss of older ones, for example to a lifecycle rule or the deletion of one day's prefix.
+`Archived.days` therefore lists the first log object after the base, and the first of each later day.
 
-A leader audits a shard before it confirms it. After that, each round audits a bounded number of shards, in rotation.
+A leader audits a shard before it reports the shard as restorable. After that, each round audits a bounded number of shards, in
+rotation.
 """
 
 from __future__ import annotations
@@ -41,17 +43,23 @@ from cluster.shard.replica import ShardReplica
 
 SHARDS_PER_ROUND: Final = 4
 AUDITS_AT_ONCE_MAX: Final = 4
-"""Clients that wait for a cold document share the threads that read the store."""
+"""Limited because audits share the store's reader threads with clients that wait for cold documents."""
 FILES_PER_AUDIT: Final = 2
 LOGS_MAX: Final = 16
-"""Names in `Archived.logs`. There are more than three only while the store takes objects and answers no other request."""
+"""The capacity of `Archived.logs`. It exceeds three names only while the store accepts uploads but fails other requests."""
 DAYS_MAX: Final = 16
-"""Names in `Archived.days`. There are more than two only if a shard that changes gets no base for days."""
+"""The capacity of `Archived.days`. It exceeds two names only if a shard that changes gets no base for days."""
 
 
 @dataclass(slots=True)
 class _Audit:
-    """archived: what is checked. waiting: requests without an answer. lost: an object is gone. failed: a request failed."""
+    """One audit of a shard's objects in the store.
+
+    archived: the archiving progress that is being checked.
+    waiting: the number of outstanding requests.
+    lost: whether an object is missing.
+    failed: whether a request failed.
+    """
 
     replica: ShardReplica
     term: Term
@@ -62,14 +70,18 @@ class _Audit:
 
     @property
     def stands(self) -> bool:
-        """Whether this node still leads the shard, and has not started over with it."""
+        """Whether this node still leads the shard and has not started over with it."""
         replica = self.replica
         return replica.serves and replica.raft.term == self.term and _archived(replica).continues(self.archived)
 
 
 @dataclass(slots=True)
 class _Progress:
-    """term: of this node's leadership. passed: whether an audit has passed in it. audits, files_after: select the samples."""
+    """The audit state of one shard during one leadership term of this node.
+
+    passed: whether an audit has passed in this term.
+    audits, files_after: the cursors that select the next pack and the next large files to sample.
+    """
 
     term: Term
     passed: bool = False
@@ -78,8 +90,11 @@ class _Progress:
 
 
 class Auditor:
-    """intact: called with a shard and what was found to be in the store. lost: called with a shard of which the store has lost
-    an object. trouble: why the last request failed; empty if it did not.
+    """A background check that samples the archived objects of the shards led here to detect data loss in the store.
+
+    intact: called with a shard and the progress that an audit confirmed.
+    lost: called with a shard for which an object is missing.
+    trouble: the error of the last request; empty if it succeeded.
     """
 
     def __init__(
@@ -102,34 +117,34 @@ class Auditor:
         self._running = 0
         self._retry_ms = -math.inf
         self._logs: dict[str, None] = {}
-        """This process's newest log object, and the earlier ones that were not found since their successors arrived."""
+        """This process's newest log object, and earlier ones that have not been found since their successors were uploaded."""
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work to do."""
         return self._retry_ms if self._queue and self._running < AUDITS_AT_ONCE_MAX else math.inf
 
     def has_passed(self, replica: ShardReplica) -> bool:
-        """Whether a shard has passed an audit under its present leader."""
+        """Whether a shard has passed an audit under its current leader."""
         progress = self._shards.get(replica.id)
         return progress is not None and progress.passed and progress.term == replica.raft.term
 
     def look_at(self, replica: ShardReplica) -> None:
-        """A shard is led here."""
+        """Schedule the first audit of a shard that this node has begun to lead."""
         progress = self._shards.get(replica.id)
         if progress is None or progress.term != replica.raft.term:
             self._shards[replica.id] = _Progress(replica.raft.term)
             self._plan(replica)
 
     def log_stored(self, name: str) -> None:
-        """An object with log entries has arrived. Look for the previous one."""
+        """Record an uploaded log object, and check that the previous one still exists."""
         previous = next(reversed(self._logs), None)
         self._logs[name] = None
         if previous is not None:
             self._look_for(previous)
 
     def with_log(self, archived: Archived, newest: str) -> Archived:
-        """What is to be audited of a shard after another object of this process has arrived."""
+        """Return a shard's progress with the log object `newest` added to the objects to audit."""
         logs, writer = archived.logs, newest.rstrip(digits)
         doubtful = [name for name in logs[1:] if name in self._logs or not name.startswith(writer)]
         dropped = archived.logs_dropped or len(doubtful) > LOGS_MAX - 2
@@ -137,11 +152,11 @@ class Auditor:
         return replace(archived, logs=(*logs[:1], *doubtful[: LOGS_MAX - 2], newest), logs_dropped=dropped, days=days)
 
     def start_over(self) -> None:
-        """The store is another archive, which has none of this node's log objects."""
+        """Forget this node's log objects, because the store now contains a different archive."""
         self._logs.clear()
 
     def begin_round(self) -> None:
-        """Look for this process's last log objects, and audit the next shards."""
+        """Check this process's recent log objects, and schedule audits of the next shards."""
         for name in self._logs:
             self._look_for(name)
         for shard in list(islice(self._shards, SHARDS_PER_ROUND)):
@@ -150,13 +165,13 @@ class Auditor:
                 self._plan(replica)
 
     def tick(self, now_ms: float) -> None:
-        """Begin the next audits."""
+        """Start the next queued audits."""
         for _ in range(AUDITS_AT_ONCE_MAX):
             if now_ms >= self.deadline_ms:
                 self._begin(self._queue.pop(next(iter(self._queue))), now_ms)
 
     def _served(self, shard: ShardId) -> ShardReplica | None:
-        """The replica of a shard if it serves. Otherwise the shard is forgotten until it is looked at again."""
+        """Return a shard's replica if it is serving as leader. Otherwise forget the shard until the next `look_at`."""
         replica = self._context.replicas.get(shard)
         if replica is not None and replica.serves:
             return replica
@@ -168,7 +183,7 @@ class Auditor:
 
     def _look_for(self, name: str) -> None:
         download = Download.presence(name)
-        # A request that is already on its way may be older than the successor.
+        # A request that is already in flight may predate the successor's upload.
         is_final = name != next(reversed(self._logs)) and not self._downloads.wants(download)
         self._downloads.add(download, partial(self._log_answered, name, is_final))
 
@@ -196,7 +211,7 @@ class Auditor:
             self._end(audit, now_ms)
 
     def _follow_end(self, audit: _Audit, base: BaseName, end: BaseEnd) -> bool:
-        """The end of the base is there. Look for its records and for one of its packs."""
+        """Having read a base's `end` object, check its checkpoint objects and one of its packs."""
         records = set(map(base.records, range(end.objects)))
         self._ask(audit, Download.listing(base.folder), records.issubset)
         if end.packs and (progress := self._shards.get(base.shard)) is not None:
@@ -204,11 +219,11 @@ class Auditor:
         return True
 
     def _sample_files(self, audit: _Audit) -> None:
-        """Look for the next large files of the shard that count as archived."""
+        """Check the shard's next few large files that are marked as archived."""
         progress = self._shards.get(audit.replica.id)
         if progress is None:
             return
-        with suppress(StorageDamaged):  # the next base finds that too, and another replica leads
+        with suppress(StorageDamaged):  # the next base detects this too, and hands over leadership
             named, progress.files_after = audit.replica.stored.named_files(progress.files_after, FILES_PER_AUDIT)
             for hash in named:
                 file = self._files.store.find(hash)
@@ -252,7 +267,7 @@ class Auditor:
             self._intact(replica, audit.archived)
 
     def _doubt_all(self) -> None:
-        """A store rarely loses the objects of only one shard."""
+        """Audit all shards again, because a store rarely loses the objects of only one."""
         for shard, progress in list(self._shards.items()):
             progress.passed = False
             if shard not in self._queue and (replica := self._served(shard)) is not None:
@@ -260,7 +275,7 @@ class Auditor:
 
 
 def first_of_days(logs: Iterable[str]) -> tuple[str, ...]:
-    """The first of these log objects in each day's folder: of the first day, and of the last ones."""
+    """Return each day's first log object, for the first day and for the most recent days."""
     firsts: dict[str, str] = {}
     for name in logs:
         firsts.setdefault(name.rpartition("/")[0], name)

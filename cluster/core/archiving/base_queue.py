@@ -1,9 +1,9 @@
-"""Says which shard gets the next base.
+"""Schedules base backups.
 
-Shards without a base come first, and of these the ones in use. Then it goes by when a new base became due: after so many
-commands, because replaying them takes long, or a day after the last base if anything has changed.
+Shards without a base come first, and among them the active ones. The rest are ordered by when their next base became due: after
+a number of commands, to bound replay time, or a day after the last base if anything has changed.
 
-A shard is looked at when something happens to it. So an idle one with a base costs nothing.
+A shard is examined only when it changes, so an idle shard with a base costs nothing.
 """
 
 from __future__ import annotations
@@ -17,50 +17,54 @@ from cluster.ids import ShardId
 from cluster.shard.replica import ShardReplica
 
 _IN_USE_MS, _WITHOUT_MS = -2.0, -1.0
-"""When shards without a base are due: before all others."""
+"""The due times of shards without a base, which sort before all real times."""
 
 
 class BaseQueue:
-    """commands, every_ms: see `ArchiveConfig`."""
+    """A priority queue of the shards that need a new base backup.
+
+    commands, every_ms: `base_commands` and `base_every_ms` of `ArchiveConfig`.
+    """
 
     def __init__(self, clocks: Clocks, commands: int, every_ms: float) -> None:
         self._clocks = clocks
         self._commands = commands
         self._every_ms = every_ms
         self._planned: dict[ShardId, float] = {}
-        """When each shard is due."""
+        """When each shard's next base is due."""
         self._queue: list[tuple[float, ShardId]] = []
-        """A heap of the same. Entries with another time than the planned one are outdated."""
+        """A heap of the due times. Entries that disagree with `_planned` are stale."""
         self._postponed: dict[ShardId, float] = {}
 
     @property
     def deadline_ms(self) -> float:
-        """When `take` may have a shard."""
+        """The earliest time at which `take` may return a shard."""
         return self._queue[0][0] if self._queue else math.inf
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
-        """A shard that is led here may need a base, or need it sooner."""
+        """Schedule a base for a shard led here, or move its due time forward, if necessary."""
         hold, planned_ms = replica.archive, self._planned.get(replica.id)
         assert hold is not None, "archiving is on"
         if planned_ms is not None and hold.archived.base and replica.commands_run - hold.commands_based < self._commands:
-            return  # the usual case: it is planned for the day after its last base
+            return  # the common case: already scheduled for a day after its last base
         due_ms = self._due_ms(replica, now_ms)
         if due_ms < (math.inf if planned_ms is None else planned_ms):
             self._planned[replica.id] = due_ms
             heapq.heappush(self._queue, (due_ms, replica.id))
 
     def postpone(self, replica: ShardReplica, now_ms: float, pause_ms: float) -> None:
-        """The base of this shard cannot be written now, and others are not to wait for it."""
+        """Delay a shard whose base cannot be written now, so that it does not block the others."""
         self._postponed[replica.id] = now_ms + pause_ms
         self.look_at(replica, now_ms)
 
     def hurry(self) -> None:
-        """End all pauses. Each shard must be looked at again."""
+        """Cancel all delays. The caller must call `look_at` for each shard again."""
         self._postponed.clear()
 
     def take(self, replicas: Mapping[ShardId, ShardReplica], now_ms: float, expired: Callable[[], bool]) -> ShardReplica | None:
-        """The shard that needs a base most. It must be looked at again afterwards. None if none needs one now, or if the time
-        was over before one was found.
+        """Remove and return the shard whose base is most urgent. The caller must call `look_at` for it again afterwards.
+
+        Returns None if no base is due, or if the time slice expires first.
         """
         while self._queue and self._queue[0][0] <= now_ms:
             due_ms, shard = heapq.heappop(self._queue)
@@ -71,7 +75,7 @@ class BaseQueue:
                     if self._due_ms(replica, now_ms) <= now_ms:
                         self._postponed.pop(shard, None)
                         return replica
-                    self.look_at(replica, now_ms)  # it has a newer base than when this was planned
+                    self.look_at(replica, now_ms)  # it got a newer base after this was scheduled
             if expired():
                 break
         return None

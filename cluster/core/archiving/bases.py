@@ -1,12 +1,12 @@
-"""Writes bases: for one shard after the other, all its records, in objects that follow each other.
+"""Writes base backups, one shard at a time: all of the shard's checkpoints, in a sequence of objects.
 
-A base begins as a snapshot for another replica does (`cluster.core.snapshot.sender`): first every record is saved that lacks
-entries up to the point, some in each turn. Then all are read in the order of their names. The shard is served meanwhile, so
-some records contain later entries.
+A base starts like a snapshot for another replica (`cluster.core.snapshot.sender`). First, every checkpoint that is behind the
+base's point is saved, a few in each turn. Then all are read in name order. The shard keeps serving, so some checkpoints include
+later entries.
 
-Invariant: the last object is handed out when all others have arrived, the bundles that the documents need, and the entries
-that bring all records to the same moment. It never is if this node stops leading, the shard is split, or a document is doubted.
-A base without its end does not count.
+Invariant: the `end` object is uploaded only after all other objects, the bundles that the documents need, and the entries that
+bring all checkpoints to the same index. It is never uploaded if this node loses leadership, the shard splits, or a document is
+suspected of divergence. A base without its `end` object is ignored.
 """
 
 from __future__ import annotations
@@ -36,46 +36,54 @@ from cluster.shardmap.hashing import Interval
 from cluster.storage.keys import document_of
 
 READ_BYTES = 128 * 1024
-"""Records read at a time. This takes a millisecond or two."""
+"""The size of one read of checkpoints, which takes a millisecond or two."""
 
 NAMES_AT_ONCE = 1024
-"""Names of large files read at a time."""
+"""The number of file references in one read."""
 
 ROW_BYTES_MAX = 16 * 1024
-"""A restored document whose last command was larger can only be shown as it was after the next one."""
+"""The largest history row in a base. If a document's last row is larger, its restored history starts at the next command."""
 
 OBJECTS_AT_ONCE_MAX = 2
-"""Objects with records on their way to the store. They are in memory until they have arrived."""
+"""The maximum number of checkpoint objects in flight. Each stays in memory until it is uploaded."""
 
 DOUBT_PAUSE_MS = 1_000.0
-"""How often to look whether a document is still doubted, or being shelved."""
+"""The polling interval while a document is suspected of divergence or is being offloaded."""
 
 LOOK_FOR_CODE_MS = 200.0
-"""How often to look whether a missing bundle has come from another node."""
+"""The polling interval while a missing bundle is being fetched from a peer."""
 
 CODE_PATIENCE_MS = 10_000.0
-"""If no node has sent a missing bundle for so long, it may be nowhere. Then the base is given up."""
+"""How long to wait for a peer to send a missing bundle. After that it may not exist at all, so the base is abandoned."""
 
 STORE_PATIENCE_MS = 600_000.0
-"""The same if the store has not taken a bundle, because it is away, or has a damaged one under this name."""
+"""How long to wait for a bundle's upload. The store may be unavailable, or have a corrupt object under that name."""
 
 CODE_PAUSE_MS = 3_600_000.0
-"""How long such a shard waits until its next base is begun. All its records are stored again then."""
+"""The delay before retrying a base that was abandoned for a missing bundle. The retry uploads all checkpoints again."""
 
 
 @dataclass(slots=True)
 class Base:
-    """A base that is being written.
+    """The state of a base backup that is being written.
 
-    led_term: in which this node leads the shard. term: of the entry at the point. time_ms: the shard's time there. began_ms:
-    when it was begun, by the same time. commands: how many the replica had run then.
-
-    saved: no record on disk lacks entries up to the point. files: hashes of the large files that documents named then.
-    files_after: how far these are read; None at the end. after: records up to this name are read. through: none of them
-    contains a later entry. codes, packs: what they need. records, rows, size: read, not handed out yet. objects: how many were
-    handed out; on_its_way: how many of them have not arrived. complete: all records are read. waiting_ms: since when it has
-    waited for a bundle. ended: its last object has arrived. logs: the archived objects with entries after the point.
-    pack_check: None until the store has listed the packs.
+    led_term: the term in which this node leads the shard.
+    term, time_ms: the term and the shard's time at the base's point.
+    began_ms, commands: the shard's time and the replica's command count when the base was started.
+    through: the highest index in any checkpoint read so far.
+    saved: whether every checkpoint on disk is complete up to the point.
+    files: the hashes of the large files that documents referenced at that time.
+    files_after: the cursor for reading `files`; None when done.
+    after: the cursor for reading checkpoints.
+    codes, packs: the bundles and packs that the checkpoints reference.
+    records, rows, size: the checkpoints and history rows for the next object, and their size.
+    objects: the number of objects submitted for upload.
+    on_its_way: the number of objects still in flight.
+    complete: whether all checkpoints have been read.
+    waiting_ms: when the wait for a bundle began.
+    ended: whether the `end` object has been uploaded.
+    logs: the archived log objects with entries after the point.
+    pack_check: the progress of verifying the packs; None until the store has listed them.
     """
 
     replica: ShardReplica
@@ -106,15 +114,19 @@ class Base:
 
     @property
     def stands(self) -> bool:
-        """Whether the records that were read are still what the shard has."""
+        """Whether the checkpoints read so far are still valid for the shard."""
         replica = self.replica
         leads = replica.serves and replica.raft.term == self.led_term
         return leads and not replica.cache.doubted and replica.cache.interval == self.interval
 
 
 class BaseWriter:
-    """boot: how often this node has started. written: called when a base is complete. lost: called with a shard that has
-    a base, if the store has lost packs of it. hurry_log: see `LogShipper.hurry`.
+    """The writer of base backups for the shards that this node leads. It writes one at a time, under a rate limit.
+
+    boot: this node's boot count.
+    written: called when a base is complete.
+    lost: called with a shard that already has a base, if the store has lost any of its packs.
+    hurry_log: see `LogShipper.hurry`.
     """
 
     def __init__(
@@ -147,31 +159,31 @@ class BaseWriter:
         self._base: Base | None = None
         self._number = 0
         self._due_ms = 0.0
-        """When the present base goes on; infinite while it waits for the store."""
+        """When to continue the current base; infinite while it waits for the store."""
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work to do."""
         return self._queue.deadline_ms if self._base is None else self._due_ms
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
-        """A shard that is led here may have applied something."""
+        """Check whether a shard led here needs a base."""
         self._queue.look_at(replica, now_ms)
 
     def start_over(self) -> None:
-        """The store is another archive, which lacks what has arrived of the present base."""
+        """Abandon the current base and all delays, because the store now contains a different archive."""
         if self._base is not None:
             self._give_up(self._base)
         self._lost_packs.missing.clear()
         self._queue.hurry()
 
     def abandon(self, shard: ShardId) -> None:
-        """The store may have lost what has arrived of this shard's present base."""
+        """Abandon the current base if it is of this shard, because the store may have lost its objects."""
         if self._base is not None and self._base.replica.id == shard:
             self._give_up(self._base)
 
     def look_for_packs(self) -> None:
-        """Check whether the operator has brought missing packs. Then their shards get another base."""
+        """Check whether the operator has put back missing packs, and if so schedule new bases for their shards."""
 
         def returned(shard: ShardId, now_ms: float) -> None:
             replica = self._context.replicas.get(shard)
@@ -181,14 +193,12 @@ class BaseWriter:
         self._lost_packs.look_again(returned)
 
     def gap(self, shard: ShardId, first: LogIndex) -> None:
-        """The archive has entries of a shard from `first` on, and not those right before. A base cannot bridge what is missing
-        behind its point.
-        """
+        """Handle a gap that ends just before `first`. The current base is abandoned if the gap extends beyond its point."""
         if self._base is not None and self._base.replica.id == shard and first > self._base.name.point + 1:
             self._give_up(self._base)
 
     def log_arrived(self, name: str, part: LogPart) -> None:
-        """The archive has this part of an object with log entries. The present base may wait for it."""
+        """Record an uploaded part of a log object, for which the current base may be waiting."""
         base = self._base
         if base is not None and base.name.shard == part.shard and part.last > base.name.point:
             base.logs[name] = None
@@ -196,7 +206,7 @@ class BaseWriter:
                 self._go_on()
 
     def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
-        """Go on with the present base, or begin the next one, for one slice of time."""
+        """Continue the current base or start the next, for one time slice."""
         base = self._base
         if base is not None and not base.stands:
             self._give_up(base)
@@ -214,7 +224,7 @@ class BaseWriter:
                 self._read(self._base, now_ms, expired)
 
     def _go_on(self) -> None:
-        """The next turn has something to do for the present base."""
+        """Continue the current base in the next turn."""
         self._due_ms = 0.0
 
     def _code_arrived(self) -> None:
@@ -226,7 +236,7 @@ class BaseWriter:
         while (replica := self._queue.take(self._context.replicas, now_ms, expired)) is not None:
             raft, point = replica.raft, replica.applied
             if replica.request_tracker.led_term != raft.term:
-                continue  # it is catching up, and is looked at again when it has
+                continue  # it is catching up, and is examined again afterwards
             if replica.cache.doubted or replica.cache.parked or _may_shelve_into_lost_pack(replica):
                 self._queue.postpone(replica, now_ms, DOUBT_PAUSE_MS)
                 continue
@@ -247,13 +257,15 @@ class BaseWriter:
             return
 
     def _save(self, base: Base) -> None:
-        """Save the next records that lack entries up to the point. In the next turn they can be read."""
+        """Save the next checkpoints that are behind the point. They are readable in the next turn."""
         base.saved = base.replica.save_some(base.name.point, self._context.turn)
         self._go_on()
 
     def _read_files(self, base: Base, now_ms: float) -> None:
-        """Read which large files documents name, before their records are read: what a record names then and no more at the end
-        is needed for the moments between.
+        """Read the next file references.
+
+        They are read before the checkpoints, because a file that a document drops while the base is being written is still
+        needed to restore the points in between.
         """
         assert base.files_after is not None, "there are more"
         try:
@@ -266,13 +278,13 @@ class BaseWriter:
         self._go_on()
 
     def _found_damaged(self, base: Base, error: StorageDamaged, now_ms: float) -> None:
-        """Give up a base whose records cannot be read here. Then another replica will lead."""
+        """Abandon a base whose checkpoints are unreadable here, so that another replica takes over as leader."""
         self._give_up(base)
         base.replica.found_unreadable(error.message, self._context.turn)
         self._context.replica_changed(base.replica, now_ms)
 
     def _read(self, base: Base, now_ms: float, expired: Callable[[], bool]) -> None:
-        """Read records as far as the rate limit and the store allow. After the last ones, end the base."""
+        """Read as many checkpoints as the rate limit and the store allow, and finish the base after the last ones."""
         while not base.complete and base.on_its_way < OBJECTS_AT_ONCE_MAX:
             self._due_ms = self._bucket.ready_at_ms(now_ms)
             if self._due_ms > now_ms or not self._read_next(base, now_ms) or expired():
@@ -283,7 +295,7 @@ class BaseWriter:
             self._due_ms = math.inf
 
     def _read_next(self, base: Base, now_ms: float) -> bool:
-        """Read the next records. False if they are damaged."""
+        """Read the next checkpoints. Returns False if they are corrupt."""
         replica = base.replica
         try:
             records = replica.stored.read(replica.cache.generation, base.after, self._read_bytes)
@@ -309,7 +321,7 @@ class BaseWriter:
         return True
 
     def _hand_out(self, base: Base) -> None:
-        """The next object is full."""
+        """Upload the buffered checkpoints as the base's next object."""
         place = (base.name, base.objects)
         encode = partial(encode_records, self._cluster, self._context.metadata.semantics, *place, base.records, base.rows)
         base.objects += 1
@@ -322,11 +334,11 @@ class BaseWriter:
         self._go_on()
 
     def _end(self, base: Base, now_ms: float) -> None:
-        """All records have arrived. Hand out the last object if the entries and the bundles have, too."""
+        """All checkpoints are uploaded. Upload the `end` object once the required entries and bundles are archived too."""
         assert base.replica.archive is not None, "archiving is on"
         if base.through > max(base.name.point, base.replica.archive.archived.through):
             self._due_ms = math.inf
-            self._hurry_log(now_ms)  # the bases of other shards wait for this one
+            self._hurry_log(now_ms)  # the bases of other shards are waiting for this one
             return
         if base.name.shard == SYSTEM_SHARD:
             base.codes |= self._context.metadata.codes | self._code.at_hand(self._context.metadata.current.parts)
@@ -356,7 +368,7 @@ class BaseWriter:
             self._queue.postpone(base.replica, now_ms, CODE_PAUSE_MS)
 
     def _ended(self, base: Base, now_ms: float) -> None:
-        """The last object has arrived. The base counts when its packs are known to be sound."""
+        """The `end` object is uploaded. The base is complete once its packs have been verified."""
         base.ended = True
         if base.packs:
             self._check_packs(base)
@@ -401,19 +413,20 @@ class BaseWriter:
 
 
 def _may_shelve_into_lost_pack(replica: ShardReplica) -> bool:
-    """Whether documents are being shelved whose pack was read back before the leader started over. The first base waits for
-    that, so that it names the pack.
+    """Whether documents are being offloaded into a pack that was verified before the leader started over.
+
+    The first base waits for the offload, so that it references the pack and verifies it again.
     """
     return bool(replica.cache.shelving) and replica.archive is not None and not replica.archive.archived.base
 
 
 def _last_row(replica: ShardReplica, name: bytes, head: CheckpointHead) -> LastRow | None:
-    """The history row that led to a record; None if it is not here or cannot be read. The base is complete without it."""
+    """Return the history row that produced a checkpoint, or None if it is absent, corrupt or too large. It is optional."""
     try:
         found = replica.stored.history.ending_at(document_of(name), (head.epoch, head.index))
         if found is None:
             return None
         body = plain_row(found.body)
     except StorageDamaged:
-        return None  # whoever reads it is told
+        return None  # a client that reads the history gets the error
     return (name, found.epoch, found.first_index, found.count, body) if len(body) <= ROW_BYTES_MAX else None

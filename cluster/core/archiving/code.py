@@ -1,4 +1,4 @@
-"""Ships bundles of code. Documents cannot run without theirs, so bases and log entries wait for the bundles that they name."""
+"""Ships bundles to the archive. Documents cannot run without their code, so bases and log objects wait for it."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from cluster.core.archiving.uploads import Uploads
 from cluster.shard.system.program import SYSTEM_CODE
 
 AT_ONCE_MAX = 4
-"""Bundles on their way to the store. Each is in memory until it has arrived."""
+"""The maximum number of bundles in flight. Each stays in memory until it is uploaded."""
 
 
 class CodeShipper:
-    """bundle: a bundle by its hash; None if this node does not have it. missing: where to note that it must be fetched from
-    other nodes.
+    """The uploader of code bundles, which tracks the bundles that the archive already has.
+
+    bundle: returns a bundle by its hash, or None if this node does not have it.
+    missing: the set to which to add the bundles that must be fetched from peers.
     """
 
     def __init__(
@@ -35,29 +37,29 @@ class CodeShipper:
         self._uploads = uploads
         self._downloads = downloads
         self.arrived: Callable[[], None] = lambda: None
-        """Called when the archive has one more."""
+        """Called after each uploaded bundle."""
         self._there = {SYSTEM_CODE}
-        """What the archive has, as far as this process knows. The system's own code is part of each release."""
+        """The bundles that this process knows to be archived. The system code ships with each release."""
         self._on_its_way: set[bytes] = set()
         self._lost: set[bytes] | None = None
-        """Bundles that the last audit did not find, and that have not arrived since; None before the first audit."""
+        """The bundles that the last audit did not find and that have not been uploaded since; None before the first audit."""
 
     @property
     def intact(self) -> bool:
-        """Whether the store has all bundles that the last audit looked for."""
+        """Whether the store has all bundles that the last audit checked."""
         return self._lost is not None and not self._lost
 
     @property
     def busy(self) -> bool:
-        """Whether bundles are on their way."""
+        """Whether any bundle is in flight."""
         return bool(self._on_its_way)
 
     def start_over(self) -> None:
-        """The store is another archive, which may have no code."""
+        """Forget all uploads, because the store now contains a different archive."""
         self._there, self._lost = {SYSTEM_CODE}, None
 
     def audit(self, deployed: Set[bytes]) -> None:
-        """Ship again what the store lacks of the deployed bundles, and of those that it has acknowledged."""
+        """List the store's bundles, and upload any deployed or previously acknowledged ones that are missing."""
         self._downloads.add(Download.listing(CODE), partial(self._listed, (self._there | deployed) - {SYSTEM_CODE}))
 
     def _listed(self, expected: Set[bytes], names: list[str] | Exception, now_ms: float) -> None:
@@ -69,11 +71,11 @@ class CodeShipper:
             self.ship(self._lost)
 
     def has(self, codes: Set[bytes]) -> bool:
-        """Whether the archive has all these bundles."""
+        """Whether all these bundles are archived."""
         return codes <= self._there
 
     def ship(self, codes: Set[bytes]) -> bool:
-        """Ship those of these bundles that the archive lacks, some at a time. Returns whether it lacks none."""
+        """Upload the bundles that are not archived yet, a few at a time. Returns whether all are archived."""
         for code_hash in sorted(codes - self._there - self._on_its_way):
             if len(self._on_its_way) >= AT_ONCE_MAX:
                 break
@@ -87,7 +89,7 @@ class CodeShipper:
         return codes <= self._there
 
     def at_hand(self, codes: Iterable[bytes]) -> set[bytes]:
-        """Those of these bundles that need not be fetched."""
+        """Return the bundles that need not be fetched from a peer."""
         return {code_hash for code_hash in codes if code_hash in self._there or self._bundle(code_hash) is not None}
 
     def _stored(self, code_hash: bytes, now_ms: float) -> None:

@@ -1,4 +1,4 @@
-"""Intervals, rates and bounds of archiving."""
+"""The intervals, rates and limits of archiving."""
 
 from __future__ import annotations
 
@@ -8,14 +8,18 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class ArchiveConfig:
-    """every_ms: time between two objects with log entries. object_bytes: payloads or records in one object, at most.
-    backlog_bytes: what a node keeps for the archive beyond what it keeps anyway.
-    base_commands, base_every_ms: a shard gets a new base after so many commands, and after this time if it has changed.
-    base_bytes_per_second: how fast a node reads records for bases. The default takes about a twentieth of a core.
-    file_bytes_per_second: how fast large files are shipped, and come back after a restore unless somebody waits for them.
-    cold_after_ms: documents that nobody used for so long leave the disks; 0 for never. cold_bytes_min: smaller records stay, as
-    a stub would need as much room.
-    kept_ms: the archive deletes what is older. address: of the store, the same on all nodes.
+    """A node's settings for continuous backup and cold storage.
+
+    every_ms: the interval between two log objects.
+    object_bytes: the size limit for the entries or checkpoints in one object.
+    backlog_bytes: the maximum amount of log that a node retains only because it is not archived yet.
+    base_commands, base_every_ms: a shard gets a new base after this many commands, or after this time if it has changed.
+    base_bytes_per_second: the rate at which checkpoints are read for bases. The default uses about 5% of a core.
+    file_bytes_per_second: the rate limit for shipping large files, and for fetching those that no client is waiting for.
+    cold_after_ms: the idle time after which a document is offloaded; 0 disables offloading.
+    cold_bytes_min: smaller checkpoints are not offloaded, because a stub would take as much space.
+    kept_ms: the retention period of the archive.
+    address: the address of the store, which must be the same on all nodes.
     """
 
     every_ms: float = 5_000.0
@@ -32,5 +36,5 @@ class ArchiveConfig:
 
     @property
     def check_every_ms(self) -> float:
-        """How often a node checks that the store is the same archive and has its objects: by default once a minute."""
+        """The interval between checks of the archive's id and objects: one minute by default."""
         return min(60_000.0, max(1_000.0, 12 * self.every_ms))

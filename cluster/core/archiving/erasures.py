@@ -1,4 +1,4 @@
-"""Finds what was erased in the entries that are shipped."""
+"""Creates erasure markers for the erasures in shipped log entries."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _MARK = ERASE_CHANNEL.encode()
 
 
 def notes_of(cluster: str, pieces: list[Piece], replicas: Mapping[ShardId, ShardReplica]) -> Iterator[Upload]:
-    """Notes of all erasures in these entries. Few entries have any, so they are searched before they are decoded."""
+    """Yield a marker for each erasure in `pieces`. Erasures are rare, so each entry is searched before it is decoded."""
     for part, runs in pieces:
         for run in runs:
             for place, payload in enumerate(run.payloads):
@@ -31,7 +31,10 @@ def notes_of(cluster: str, pieces: list[Piece], replicas: Mapping[ShardId, Shard
 
 
 def _erased_by(payload: bytes, entry: LogIndex, replica: ShardReplica | None) -> Iterator[tuple[int, DocumentId]]:
-    """The documents that an entry has erased. Older rules refuse one that is frozen, and the history shows that."""
+    """Yield the documents that an entry erased.
+
+    Older log semantics reject the erasure of a frozen one, as its history shows.
+    """
     for offset, command in enumerate(decode_entry(payload).commands):
         document = DocumentId(command.space, command.key)
         if command.kind == CommandKind.ERASE and (replica is None or _has_erased(replica, document, entry)):
@@ -39,7 +42,7 @@ def _erased_by(payload: bytes, entry: LogIndex, replica: ShardReplica | None) ->
 
 
 def _has_erased(replica: ShardReplica, document: DocumentId, entry: LogIndex) -> bool:
-    """Whether a replica has erased a document. True if it cannot tell: then no restore may bring the document back."""
+    """Whether a replica erased a document. Returns True if in doubt, so that no restore brings the document back."""
     if not replica.cache.owns(document.space, document.key) or replica.incomplete:
         return True
     try:

@@ -1,6 +1,7 @@
-"""What a node contributes when a recovery asks whether an archive holds this cluster's history.
+"""Collects a node's evidence for deciding, in a recovery, whether an archive holds this cluster's history.
 
-The node reads only its own disk, so it also answers if it has never reached the archive. `cluster.restore.provenance` decides.
+The node reads only its own disk, so it can respond even if it has never reached the archive. `cluster.restore.provenance` makes
+the decision.
 """
 
 from __future__ import annotations
@@ -16,11 +17,15 @@ from cluster.raft.core import Raft
 from cluster.shard.replica import ShardReplica
 
 ENTRIES_MAX: Final = 256
-"""Entries that are read to find one with a time. Each election adds one without."""
+"""The maximum number of entries to read to find one with a timestamp. Each election adds an entry without one."""
 
 
 class LogEvidence(NamedTuple):
-    """Some entries of a replica's log, by index. committed: the last entry that is known to be committed."""
+    """Fingerprints of selected entries in one replica's log, for comparison with an archive.
+
+    line: the replica's timeline.
+    committed: the highest index that is known to be committed.
+    """
 
     shard: ShardId
     line: int
@@ -29,9 +34,12 @@ class LogEvidence(NamedTuple):
 
 
 class Evidence(NamedTuple):
-    """shipped: whether a replica has noted that it is archived there. refuted: whether one has found another history there.
-    knows_other_history: whether one has found another history in any archive.
-    directories: the id of the data directory of each node that this one knows.
+    """One node's evidence on whether an archive holds this cluster's history.
+
+    shipped: whether a replica has recorded progress in that archive.
+    refuted: whether a replica has found a different history in that archive.
+    knows_other_history: whether a replica has found a different history in any archive.
+    directories: the data directory id of each node that this node knows.
     """
 
     shipped: bool
@@ -47,7 +55,11 @@ def gather_evidence(
     archive: bytes,
     ends: Mapping[ShardId, LogIndex],
 ) -> Evidence:
-    """archive: its id as `Archived` has it; empty if it has none. ends: its last entry in the line of each replica."""
+    """Collect this node's evidence about an archive.
+
+    archive: the archive's id as stored in `Archived`; empty if it has none.
+    ends: the last archived index in each replica's timeline.
+    """
     notes = [each.stored.archived() if each.archive is None else each.archive.archived for each in replicas.values()]
     logs = [_log_evidence(replica, ends[shard]) for shard, replica in sorted(replicas.items()) if shard in ends]
     return Evidence(
@@ -60,9 +72,9 @@ def gather_evidence(
 
 
 def _log_evidence(replica: ShardReplica, archived: LogIndex) -> LogEvidence:
-    """The last committed entries, and the last ones that the archive may have too, committed or not."""
+    """Sample the last committed entries, and the last entries that the archive may also have, whether committed or not."""
     raft = replica.raft
-    # After a restart, only the records show what was committed.
+    # After a restart, only the checkpoints show which entries were committed.
     saved = max(replica.cache.written_through, replica.cache.newest_saved)
     committed = min(raft.last_index, max(raft.commit_index, replica.applied, saved))
     ends = sorted({committed, min(committed, archived), min(raft.last_index, archived)})
@@ -71,7 +83,7 @@ def _log_evidence(replica: ShardReplica, archived: LogIndex) -> LogEvidence:
 
 
 def _back_to_command(raft: Raft, last: LogIndex) -> Iterator[tuple[LogIndex, Fingerprint]]:
-    """The readable entries from `last` back to one with a time. Two histories can have equal entries without one."""
+    """Yield the readable entries from `last` back to one with a timestamp. Entries without one can match across histories."""
     for index in map(LogIndex, range(last, max(raft.snapshot.index, last - ENTRIES_MAX), -1)):
         with suppress(StorageDamaged):
             run = raft.entries(index, index, 1)[0]

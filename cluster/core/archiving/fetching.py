@@ -1,10 +1,9 @@
-"""Brings shelved documents back: reads their packs in the archive, and has the records logged.
+"""Loads cold documents: reads their packs from the archive and proposes their checkpoints to the log.
 
-Only leaders do this, as soon as somebody wants to use such a document (`cluster.shard.proposals.cold_storage`). Documents of
-one pack
-share one request.
+Only a leader does this, as soon as an operation needs such a document (`cluster.shard.proposals.cold_storage`). Documents in
+the same pack share one request.
 
-Invariant: whoever waits for a document is served, or refused after PATIENCE_MS.
+Invariant: every operation that waits for a document is either served, or rejected after PATIENCE_MS.
 """
 
 from __future__ import annotations
@@ -30,21 +29,21 @@ from cluster.storage.keys import record_name
 
 PATIENCE_MS: Final = 5_000.0
 PACKS_MAX: Final = 64
-"""Packs on their way to this node."""
+"""The maximum number of concurrent pack downloads."""
 
 
 @dataclass(slots=True)
 class _Pack:
-    """A pack that was asked for, and the documents that are wanted of it."""
+    """A pack download in flight, with its deadline and the documents that are waiting for it."""
 
     until_ms: float
     wanted: dict[tuple[ShardId, Name], None]
 
 
 class Fetcher:
-    """Fetches the records of shelved documents for all shards that this node leads.
+    """The loader of cold documents for all shards that this node leads.
 
-    lost: called with a shard and a pack of it that is damaged or gone.
+    lost: called with a shard and one of its packs that is missing or corrupt.
     """
 
     def __init__(self, context: CoreContext, downloads: Downloads, lost: Callable[[ShardReplica, str, float], None]) -> None:
@@ -53,21 +52,21 @@ class Fetcher:
         self._cluster = context.cluster_id.hex()
         self._downloads = downloads
         self._packs: dict[str, _Pack] = {}
-        """The one that was asked for first comes first."""
+        """The downloads in flight, the oldest first."""
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work to do."""
         return next(iter(self._packs.values())).until_ms if self._packs else math.inf
 
     def give_up(self, replica: ShardReplica) -> None:
-        """This replica can log nothing now, and that may last: its disk is full, for example. Nobody is to wait for that."""
+        """Reject the waiting operations of a replica that cannot propose. That can last long, for example on a full disk."""
         cold_storage = replica.request_tracker.cold_storage
         if cold_storage is not None and cold_storage.commands:
             replica.request_tracker.refuse_shelved(cold_storage.withdraw(), _not_served(), self._context.turn)
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
-        """Documents of this shard are wanted."""
+        """Start loading the cold documents that operations on this shard are waiting for."""
         names, replica.cache.wanted, cold_storage = replica.cache.wanted, {}, replica.request_tracker.cold_storage
         if not replica.serves or not replica.health.may_propose:
             replica.request_tracker.refuse_shelved(list(names), _not_served(), self._context.turn)
@@ -89,7 +88,7 @@ class Fetcher:
         asked = self._packs.get(pack)
         if asked is None:
             if len(self._packs) >= PACKS_MAX:
-                error = Unavailable("too many documents come back from the archive", retry_after_ms=100)
+                error = Unavailable("too many cold documents are being loaded from the archive", retry_after_ms=100)
                 replica.request_tracker.refuse_shelved([name], error, self._context.turn)
                 return
             asked = self._packs[pack] = _Pack(now_ms + PATIENCE_MS, {})
@@ -98,12 +97,12 @@ class Fetcher:
         asked.wanted[(replica.id, name)] = None
 
     def tick(self, now_ms: float) -> None:
-        """Refuse those who have waited too long."""
+        """Reject the operations whose download has timed out."""
         for pack, asked in list(self._packs.items()):
             if asked.until_ms > now_ms:
                 return
             self._downloads.drop(pack)
-            why = f"the archive has not answered for {PATIENCE_MS / 1000:.0f} s"
+            why = f"the archive did not respond within {PATIENCE_MS / 1000:.0f} s"
             self._refuse(pack, Unavailable(why, retry_after_ms=1_000))
 
     def _arrived(self, pack: str, content: Pack | Exception, now_ms: float) -> None:
@@ -143,16 +142,16 @@ class Fetcher:
 
 
 def _not_served() -> Unavailable:
-    """For those who wait at a leader that is unwell. It may stay the leader, and then nothing else would answer them."""
-    return Unavailable("the leader cannot bring documents back now", retry_after_ms=100)
+    """Return the error for operations that wait at an unhealthy leader. If it stays leader, nothing else would end them."""
+    return Unavailable("the leader cannot load cold documents at the moment", retry_after_ms=100)
 
 
 def _command(
     replica: ShardReplica, document: DocumentId, pack: str, bodies: dict[bytes, bytes], rows: dict[bytes, StoredCommands]
 ) -> LogCommand | None:
-    """The command that brings a document back; None if it is not in this pack any more.
+    """Return the command that loads a document, or None if the document's stub no longer refers to this pack.
 
-    What is logged will be loaded everywhere, so that is tried here first. Raises Unavailable or CodeMissing.
+    Every replica will load the logged checkpoint, so it is test-loaded here first. Raises Unavailable or CodeMissing.
     """
     live = replica.cache.find_shelved(document.space, document.key)
     if live is None or live.pack != pack:
@@ -162,8 +161,10 @@ def _command(
     try:
         record = decode_record(body)
         if record.chain != live.chain:
-            raise StorageDamaged("it has another past")
+            raise StorageDamaged("its chain hash differs")
         replica.programs.get(record.code_hash).load(document, record.state)
     except StorageDamaged as error:
-        raise Unavailable(f"{pack} does not have {document} as it was: {error.message}", retry_after_ms=1_000) from error
+        raise Unavailable(
+            f"{pack} does not contain the expected state of {document}: {error.message}", retry_after_ms=1_000
+        ) from error
     return unshelve_command(document, body, record.code_hash, rows.get(name))

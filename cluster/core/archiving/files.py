@@ -1,13 +1,15 @@
-"""Ships the large files that documents name, each once: the leader of a document's shard does it, and tells the other replicas.
+"""Ships each large file that documents reference once. The shard's leader uploads it and notifies the followers.
 
-Documents do not wait for it, and bases and logs name files that are still on their way. A node knows of each file whether it is
-archived (`StoredFile`). So a new leader looks through the names of its shard, and ships what the last one has not.
+Documents do not wait for the upload, so bases and log objects may reference files that are still in flight. Each node keeps an
+`archived` flag for each file (`StoredFile`). A new leader scans its shard's references and ships the files that its predecessor
+did not.
 
-That note does not say which archive it means. So until `Archived.files_checked`, the leader asks the store for each such file.
-Nor does the note hold while no document names the file. So every replica withdraws it when a command names the file again.
+The flag does not identify the archive, so until `Archived.files_checked` is set, the leader verifies each flagged file in the
+store. The flag also becomes stale while no document references the file, so every replica clears it when a command references
+the file again.
 
-Invariant: a file counts as archived only after all its pieces have arrived. A piece that took so long that it may be outdated
-is shipped again, under another day (`cluster.archive.retention`).
+Invariant: a file is flagged as archived only after all its pieces are uploaded. A piece whose upload took so long that it may
+have expired is shipped again under a later day (`cluster.archive.retention`).
 """
 
 from __future__ import annotations
@@ -35,16 +37,21 @@ from cluster.shard.replica import ShardReplica
 from cluster.storage.files import PART_BYTES, StoredFile, part_count
 
 PIECE_PARTS: Final = 128
-"""Parts of a file in one object: 32 MiB, which a slow store takes within the time for a request."""
+"""The number of chunks in one piece: 32 MiB, which even a slow store accepts within the request timeout."""
 NAMES_AT_ONCE: Final = 256
 LATE_MS: Final = DAY_MS / 2
 
 
 @dataclass(slots=True)
 class _Shipment:
-    """A file that is being shipped. parts: those of the present piece that are read. done: parts of earlier pieces. name,
-    named_ms: of the piece or hint that is on its way; None if none is. in_doubt: the store is to be asked first whether it has
-    the file. asked: its answer is awaited. withdrawn: replicas may have withdrawn their notes that it is archived.
+    """The state of one large file's upload to the archive.
+
+    parts: the chunks of the current piece that have been read.
+    done: the number of chunks in earlier pieces.
+    name, named_ms: the piece or hint in flight, or None, and when it was named.
+    in_doubt: whether to check first if the store already has the file.
+    asked: whether that check is in flight.
+    withdrawn: whether replicas may have cleared the file's `archived` flag.
     """
 
     hash: str
@@ -60,13 +67,16 @@ class _Shipment:
 
     @property
     def waits(self) -> bool:
-        """Whether it waits for the store."""
+        """Whether a request to the store is in flight."""
         return self.asked or self.name is not None
 
 
 class FileShipper:
-    """bytes_per_second: how fast files are read for the archive. kept_ms: see `ArchiveConfig`. checked: called when the archive
-    has all files of a shard that were in doubt.
+    """The uploader of the large files that the shards led here reference. It ships one at a time, under a rate limit.
+
+    bytes_per_second: the rate limit.
+    kept_ms: see `ArchiveConfig`.
+    checked: called when all unverified files of a shard have been found in the archive or uploaded.
     """
 
     def __init__(
@@ -88,25 +98,25 @@ class FileShipper:
         self._kept_ms = kept_ms
         self._checked = checked
         self._checking: set[ShardId] = set()
-        """Shards whose files are in doubt, and that have been looked through since, or are being."""
+        """The shards with unverified files whose scan has started."""
         self._bucket = TokenBucket(bytes_per_second, PART_BYTES, 0.0)
         self._terms: dict[ShardId, Term] = {}
-        """In which each shard was led here when its names were looked through, unless some were passed over since."""
+        """The term in which each shard's references were scanned. A shard is removed if any have been skipped since."""
         self._scans: dict[ShardId, bytes] = {}
-        """Shards whose names are to be looked through, and how far that is."""
+        """The shards whose references remain to be scanned, each with its cursor."""
         self._queue: dict[tuple[str, ShardId], bool] = {}
-        """Files that the archive may lack, once for each shard that names them: any of these may get another leader. True for
-        those whose note is not to be trusted: it is older than the name, or came from another node.
+        """The files that may not be archived, once for each referencing shard, because any of them may change leader. The value
+        is True if the file's flag is unreliable, because it predates the reference or came from another node.
         """
         self._absent: dict[str, set[ShardId]] = {}
-        """The same for files that are still to come to this node."""
+        """Like `_queue`, for files that this node has not received yet."""
         self._shipment: _Shipment | None = None
         self._due_ms = 0.0
-        """When the present shipment goes on."""
+        """When to continue the current upload."""
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work to do."""
         if self._files.named_now or self._files.settled or (self._scans and len(self._queue) < NAMES_AT_ONCE):
             return -math.inf
         if self._shipment is not None:
@@ -115,24 +125,24 @@ class FileShipper:
 
     @property
     def behind(self) -> bool:
-        """Whether the archive lacks files that documents of the shards led here name."""
+        """Whether files that the shards led here reference are not archived yet."""
         return bool(self._queue or self._absent or self._scans or self._shipment is not None)
 
     def look_at(self, replica: ShardReplica) -> None:
-        """A shard is led here."""
+        """Scan a shard's file references if this node has begun to lead it."""
         if self._terms.get(replica.id) != replica.raft.term:
             self._terms[replica.id] = replica.raft.term
             self._scans[replica.id] = b""
-            # Only after a base do the stored records name all files.
+            # The stored checkpoints reference all files only after a base has been written.
             if _is_unchecked(replica) and replica.archive is not None and replica.archive.archived.base:
                 self._checking.add(replica.id)
 
     def look_again(self, shard: ShardId) -> None:
-        """The files of a shard are in doubt. It must be looked at again."""
+        """Make the next `look_at` scan the shard again, because its files are unverified."""
         self._terms.pop(shard, None)
 
     def start_over(self) -> None:
-        """The store is another archive, which lacks what has arrived of the present file. Look at all shards again."""
+        """Abandon the current upload and rescan all shards, because the store now contains a different archive."""
         if self._shipment is not None and self._shipment.name is not None:
             self._uploads.drop(str(self._shipment.name))
         self._shipment = None
@@ -140,12 +150,12 @@ class FileShipper:
         self._checking.clear()
 
     def forget(self) -> None:
-        """Nothing is shipped any more."""
+        """Discard the pending file events, because archiving has stopped."""
         self._files.named_now.clear()
         self._files.settled.clear()
 
     def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
-        """Go on with the present file, or begin the next one, for one slice of time."""
+        """Continue the current upload or start the next, for one time slice."""
         if now_ms >= self._due_ms:
             while self._shipment is None and self._queue:
                 self._shipment = self._next()
@@ -166,7 +176,7 @@ class FileShipper:
             self._end_checks()
 
     def _end_checks(self) -> None:
-        """Everything was looked through and shipped. A shard that still waits for a file stays in doubt."""
+        """Mark the scanned shards as verified, except those that are still waiting to receive a file."""
         checked, self._checking = self._checking.difference(*self._absent.values()), set()
         for shard in sorted(checked):
             replica = self._served(shard)
@@ -178,7 +188,7 @@ class FileShipper:
         self._downloads.add(Download.listing(f"{FILES}{shipment.hash}/"), partial(self._listed, shipment))
 
     def _listed(self, shipment: _Shipment, names: list[str] | Exception, now_ms: float) -> None:
-        """The store has said which pieces it has of a file that counts as archived."""
+        """Handle the store's listing of a file that is presumed to be archived."""
         shipment.asked = False
         if isinstance(names, Exception):
             self._due_ms = now_ms + RETRY_MS
@@ -191,7 +201,7 @@ class FileShipper:
             if has_pieces(shipment.file, names):
                 self._shipment = None
             return
-        # Retention may be deleting older pieces right now. It keeps the others once it has the hint.
+        # Retention may be deleting older pieces right now. It keeps the newer ones once the hint is stored.
         time_ms = self._context.clocks.time_of(replica, now_ms)
         day = day_of(max(0.0, time_ms - self._kept_ms))
         if has_pieces(shipment.file, [name for name in names if (piece := parse_file_name(name)) and piece.day >= day]):
@@ -200,14 +210,14 @@ class FileShipper:
             self._uploads.add(upload, partial(self._hinted, shipment))
 
     def _hinted(self, shipment: _Shipment, now_ms: float) -> None:
-        """The hint has arrived that a file was named again. If that took long, the pieces may be gone."""
+        """Handle an uploaded `NamedAgain` hint. If the upload was slow, the pieces may have been deleted meanwhile."""
         shipment.name, shipment.in_doubt = None, now_ms - shipment.named_ms >= LATE_MS
         if not shipment.in_doubt:
             self._shipment = None
             self._tell(shipment)
 
     def _hear(self) -> None:
-        """Take note of files that have got names, or are not waited for any more, since the last call."""
+        """Process the files that were referenced, or that this node stopped waiting for, since the last call."""
         if self._files.named_now:
             named, self._files.named_now = self._files.named_now, {}
             for hash, name in named:
@@ -217,7 +227,7 @@ class FileShipper:
             self._queue |= {(hash, shard): True for hash in settled for shard in sorted(self._absent.pop(hash, ()))}
 
     def _named(self, hash: str, shard: ShardId) -> None:
-        """A command has named a file. The archive may have lost or deleted it while it had no name."""
+        """Handle a new reference to a file. The archive may have lost or deleted the file while it was unreferenced."""
         file = self._find(hash)
         if file is None or not file.archived:
             self._note(hash, shard)
@@ -227,8 +237,9 @@ class FileShipper:
             self._queue[hash, shard] = True
 
     def _served(self, shard: ShardId) -> ShardReplica | None:
-        """The replica of a shard, if it serves. If not, its files are left to whoever does next. That can be this one again, in
-        the same term.
+        """Return a shard's replica if it is serving as leader.
+
+        Otherwise the shard's files are left to the next leader that serves, which can be this replica again in the same term.
         """
         replica = self._replicas.get(shard)
         if replica is not None and replica.serves:
@@ -237,13 +248,13 @@ class FileShipper:
         return None
 
     def _scan(self) -> None:
-        """Look through the next names of a shard."""
+        """Scan the next batch of a shard's file references."""
         shard, after = next(iter(self._scans.items()))
         replica = self._served(shard)
         named: dict[str, int] = {}
         after_next = b""
         if replica is not None:
-            with suppress(StorageDamaged):  # the next base finds that, too, and another replica leads
+            with suppress(StorageDamaged):  # the next base detects this too, and hands over leadership
                 named, after_next = replica.stored.named_files(after, NAMES_AT_ONCE)
         for hash in named:
             self._note(hash, shard)
@@ -253,7 +264,7 @@ class FileShipper:
             del self._scans[shard]
 
     def _note(self, hash: str, shard: ShardId) -> None:
-        """A document of this shard names a file."""
+        """Queue a file that a document of this shard references, if it may need shipping."""
         replica = self._served(shard)
         if replica is None:
             return  # its leader ships it
@@ -271,20 +282,20 @@ class FileShipper:
             return None
 
     def _next(self) -> _Shipment | None:
-        """The next file that is still to be shipped by this node."""
+        """Dequeue a file, and return its shipment if this node still has to ship it."""
         hash, shard = next(iter(self._queue))
         withdrawn = self._queue.pop((hash, shard))
         replica, file = self._served(shard), self._find(hash)
         if replica is None:
             return None
-        if file is None and replica.stored.names_file(hash):  # it was damaged, and comes again
+        if file is None and replica.stored.names_file(hash):  # it was corrupt, and is being fetched again
             self._absent.setdefault(hash, set()).add(shard)
         if file is None or (file.archived and not withdrawn and not _is_unchecked(replica)):
             return None
         return _Shipment(hash, shard, file, in_doubt=file.archived or withdrawn, withdrawn=withdrawn)
 
     def _read(self, shipment: _Shipment, expired: Callable[[], bool]) -> bool:
-        """Read the next parts of a file. Returns whether the present piece is complete."""
+        """Read the next chunks of a file. Returns whether the current piece is complete."""
         last = min(part_count(shipment.file.size), shipment.done + PIECE_PARTS)
         while (number := shipment.done + len(shipment.parts)) < last:
             try:
@@ -297,7 +308,7 @@ class FileShipper:
         return shipment.done + len(shipment.parts) == last
 
     def _lose(self, shipment: _Shipment) -> None:
-        """The bytes of a file cannot be read, or nobody needs them any more."""
+        """Abandon the upload of a file that is unreadable or has been deleted."""
         self._shipment = None
         if self._find(shipment.hash) == shipment.file:
             self._files.found_damaged(shipment.hash, self._context.turn.batch)
@@ -309,7 +320,7 @@ class FileShipper:
             self._shipment = None  # the leader of the shard ships it
             return
         number, parts = shipment.done // PIECE_PARTS, shipment.parts
-        day = day_of(self._context.clocks.time_of(replica, now_ms))  # under too early a day it would soon be deleted
+        day = day_of(self._context.clocks.time_of(replica, now_ms))  # a piece dated too early would expire too soon
         shipment.name, shipment.named_ms = FileName(shipment.hash, number, day), now_ms
         cluster, piece = self._context.cluster_id.hex(), Piece(shipment.file.size, parts)
         encode = partial(encode_piece, cluster, shipment.hash, number, piece)
@@ -317,7 +328,7 @@ class FileShipper:
         self._uploads.add(Upload(str(shipment.name), encode), partial(self._stored, shipment))
 
     def _stored(self, shipment: _Shipment, now_ms: float) -> None:
-        """A piece has arrived."""
+        """Handle an uploaded piece."""
         shipment.name, self._due_ms = None, self._bucket.ready_at_ms(now_ms)
         if now_ms - shipment.named_ms >= LATE_MS:
             return
@@ -328,7 +339,7 @@ class FileShipper:
             self._tell(shipment)
 
     def _tell(self, shipment: _Shipment) -> None:
-        """The archive has a file, and no other node need ship it."""
+        """Flag a file as archived and notify the followers, so that no other node ships it."""
         self._files.note_archived(shipment.hash, self._context.turn.batch)
         replica = self._replicas.get(shipment.shard)
         for _, node in () if replica is None else replica.raft.configuration.places:
@@ -337,11 +348,11 @@ class FileShipper:
 
 
 def has_pieces(file: StoredFile, names: list[str]) -> bool:
-    """Whether the listing of a file's folder has all its pieces."""
+    """Whether the listing of a file's prefix contains all its pieces."""
     there = {name.number for name in map(parse_file_name, names) if name is not None}
     return there.issuperset(range(-(-part_count(file.size) // PIECE_PARTS)))
 
 
 def _is_unchecked(replica: ShardReplica) -> bool:
-    """Whether the files of a shard that count as archived may be in another archive."""
+    """Whether the `archived` flags of a shard's files may refer to a different archive."""
     return replica.archive is not None and not replica.archive.archived.files_checked

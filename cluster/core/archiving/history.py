@@ -1,12 +1,12 @@
-"""Stores old commands of documents before this node deletes them from its disk.
+"""Archives documents' old commands before this node deletes them from its disk.
 
-Every node stores what it deletes itself. So none has to know what another one has done, and there is no gap whoever leads.
+Every node archives what it deletes itself. Nodes therefore need no coordination, and a change of leader leaves no gap.
+Documents are processed one at a time, because deletion is never urgent. While the store is unavailable, the commands stay on
+disk.
 
-One document after the other has its turn: deleting old commands is never urgent. While the store is away, they stay.
-
-Invariant: no object has a gap, or leads up to one. A replica that was away can lack commands in the middle of a history. The
-others have stored and deleted these, and what was before them. Or they have erased it: then nothing may lead from there to what
-came later.
+Invariant: no object contains a gap or leads up to one. A replica that was offline can be missing commands in the middle of a
+history. Either the other replicas have archived those commands and all earlier ones, or they have erased them, in which case
+nothing may connect the earlier commands to the later ones.
 """
 
 from __future__ import annotations
@@ -27,13 +27,14 @@ from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.storage.history import HistoryStore, StoredCommands
 
 OBJECT_BYTES: Final = 256 * 1024
-"""Rows of one object. Reading them takes a millisecond or two."""
+"""The size of the rows in one object. Reading them takes a millisecond or two."""
 
 
 class HistoryShipper:
-    """keep_ms: what is older than this is not stored, because the archive would delete it.
+    """The uploader that archives a document's old commands before history retention deletes them.
 
-    on_arrived: called when an object has arrived, so that whoever wants to delete something asks again.
+    keep_ms: the archive's retention period. Older commands are not uploaded.
+    on_arrived: called after each upload, so that a blocked deletion is retried.
     """
 
     def __init__(
@@ -48,19 +49,20 @@ class HistoryShipper:
         self.on_arrived: Callable[[float], None] = lambda now_ms: None
         self._document: DocumentId | None = None
         self._until: Place = (0, 0)
-        """The archive has the commands of that document up to here."""
+        """The position up to which that document's commands are archived."""
         self._number = 0
         self.waits = False
-        """Whether an object is on its way."""
+        """Whether an upload is in flight."""
 
     def start_over(self) -> None:
-        """The store is another archive, which lacks what has arrived of the present document."""
+        """Forget the progress on the current document, because the store now contains a different archive."""
         if not self.waits:
             self._document = None
 
     def has(self, history: HistoryStore, wall_ms: float, document: DocumentId, place: StoredCommands) -> bool:
-        """Whether the archive has everything that a document's history has before a value. If not, the next part is on its way
-        afterwards. Raises StorageDamaged.
+        """Whether a document's history before the row `place` is archived. If not, start uploading the next part.
+
+        Raises StorageDamaged.
         """
         if row_time_ms(place.body) < wall_ms - self._keep_ms:
             return True
@@ -73,7 +75,7 @@ class HistoryShipper:
         return self._until >= place.first
 
     def _ship(self, history: HistoryStore, document: DocumentId, place: StoredCommands) -> None:
-        """Store the next rows that belong into one object, or pass them if they lead up to a gap."""
+        """Upload the next object's worth of rows, or skip them if they lead up to a gap."""
         values = history.between(document, self._until, place.first, OBJECT_BYTES)
         rows = [value for value in values if value.epoch == values[0].epoch]
         (epoch, index), behind = rows[-1].last, (place.epoch, place.first_index + 1)
@@ -99,7 +101,7 @@ class HistoryShipper:
 
 
 def _joined(before: StoredCommands, after: StoredCommands) -> bool:
-    """Whether no commands are missing between two values. A thaw goes on with the chain of another replica."""
+    """Whether no commands are missing between two rows. A thaw continues the hash chain of another replica."""
     if before.epoch == after.epoch:
         return before.last[1] + 1 == after.first_index
     row = decode_row(after.body)

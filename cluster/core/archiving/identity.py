@@ -1,15 +1,16 @@
-"""Finds out which archive the store is (`cluster.archive.identity`), at the start and then at intervals.
+"""Determines which archive the store contains (`cluster.archive.identity`), at startup and then periodically.
 
-    introduce the node ──> read the id ──> known ──> read it again ──> the same: known
+    register the node ───> read the id ──> known ──> read it again ──> unchanged: known
                             ^       │                      │
-                            └create─┘ none                 └──> none, or another: from the beginning
+                            └create─┘ none                 └──> missing or different: start again
 
-The introduction says whose the node's objects are. Clusters that begin with the same settings have the same cluster id, so
-nothing else would keep their pasts apart. If several nodes create an id, the store takes one, and all read that.
+The node registers by storing its data directory id under `nodes/NODE`. Clusters that start with the same settings have the same
+cluster id, so nothing else would distinguish their objects. If several nodes race to create an archive id, the first write wins
+and all of them read it.
 
-The id counts as known only when the archive is found to hold this cluster's history (`cluster.core.archiving.ownership`).
+The id counts as known only once the archive has been found to hold this cluster's history (`cluster.core.archiving.ownership`).
 
-Invariant: while the id is unknown, the node stores nothing else.
+Invariant: while the id is unknown, the node uploads nothing else.
 """
 
 from __future__ import annotations
@@ -27,13 +28,16 @@ from cluster.core.archiving.uploads import RETRY_MS, Uploads
 from cluster.errors import ArchiveDamaged
 
 PATIENCE_MS: Final = 180_000.0
-"""The client of a store answers or fails sooner. Only a folder on a disk that hangs does neither."""
+"""The read timeout. A store client responds or fails sooner, so this matters only for a directory on a hung disk."""
 
 
 class ArchiveIdentity:
-    """id: of the archive at `address`; empty while it is unknown. trouble: why the last read failed; empty if it did not.
+    """The state machine that reads or creates the archive's id, and detects when the store's archive changes.
 
-    admits: see `Ownership.admits`. confirmed: called after each read that found the id, with whether it was unknown until then.
+    id: the id of the archive at `address`; empty while it is unknown.
+    trouble: the error of the last read; empty if it succeeded.
+    admits: see `Ownership.admits`.
+    confirmed: called after each successful read, with whether the id was unknown until then.
     """
 
     def __init__(
@@ -51,7 +55,7 @@ class ArchiveIdentity:
         self.id = b""
         self.trouble = ""
         self.deadline_ms = math.inf
-        """When the id is read next, or the present read is given up."""
+        """When to read the id next, or when the current read times out."""
         self._cluster = cluster
         self._address = address
         self._introduction = introduction
@@ -65,26 +69,26 @@ class ArchiveIdentity:
         self._begin()
 
     def locate(self, stored: bytes) -> bytes:
-        """The id by which this node knows an archive that has this id in the store."""
+        """Convert a stored archive id into the id by which this node knows the archive."""
         return located(stored, self._address)
 
     def doubt(self, now_ms: float) -> None:
-        """Another node has found another id. Read it now."""
+        """Read the id immediately, because a peer has reported a different one."""
         if self.id:
             self.read_by(now_ms)
 
     def read_by(self, at_ms: float) -> None:
-        """Bring the next periodic read forward to this time."""
+        """Move the next periodic read forward to `at_ms`."""
         if not self._reading and self.deadline_ms < math.inf:
             self.deadline_ms = min(self.deadline_ms, at_ms)
 
     def tick(self, now_ms: float) -> None:
-        """Read the id if that is due."""
+        """Read the id if a read is due."""
         if now_ms < self.deadline_ms:
             return
         if self._reading:
             self._downloads.drop(IDENTITY)
-            self.trouble = f"no answer for {PATIENCE_MS / 1000:.0f} s"
+            self.trouble = f"no response for {PATIENCE_MS / 1000:.0f} s"
         self._read(now_ms)
 
     def _begin(self) -> None:
@@ -102,7 +106,9 @@ class ArchiveIdentity:
     def _answered(self, found: bytes | Exception, now_ms: float) -> None:
         self._reading, self.trouble = False, ""
         if isinstance(found, Exception) and not isinstance(found, ObjectGone):
-            remedy = "; delete it there, and the archive is filled again" if isinstance(found, ArchiveDamaged) else ""
+            remedy = (
+                "; delete it from the store, and the nodes will refill the archive" if isinstance(found, ArchiveDamaged) else ""
+            )
             self.trouble, self.deadline_ms = f"{found}{remedy}", now_ms + RETRY_MS
         elif self.id and found != self.id:
             self._begin()

@@ -1,5 +1,6 @@
-"""The shards and lines that a cluster's decisions explain. An archive with others holds another history, or the decisions are
-out of date.
+"""The shards and timelines that a cluster's metadata accounts for.
+
+If an archive contains others, either it holds a different history or the node's metadata is stale.
 """
 
 from __future__ import annotations
@@ -14,8 +15,11 @@ from cluster.shardmap.map import MapState
 
 
 class KnownHistory(NamedTuple):
-    """highest_shard: the highest id that the cluster has given out. recovered_ms: the time of its last recovery; 0 if there was
-    none. ids_lost_until: the last day of a recovery that may have forgotten higher ids, as those before release 0.4 did.
+    """The bounds on the shard ids and timelines that this cluster can have written to its archive.
+
+    highest_shard: the highest shard id that the cluster has allocated.
+    recovered_ms: the time of the last recovery, or 0 if there was none.
+    ids_lost_until: the day of the last recovery that may have forgotten higher ids, as recoveries before release 0.4 did.
     forks: the last recovery of each recovered shard.
     """
 
@@ -26,7 +30,7 @@ class KnownHistory(NamedTuple):
 
     @classmethod
     def of(cls, shard_map: MapState, metadata: ClusterMetadata) -> KnownHistory:
-        """What a node knows that has this map and these decisions."""
+        """Derive the bounds from a node's shard map and cluster metadata."""
         ids = [each.shard for each in shard_map.shards] + [each.child for each in shard_map.splits]
         recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
         ids_lost_until = day_of(recovered_ms) if recovered_ms and not metadata.next_shard else ""
@@ -39,9 +43,9 @@ class KnownHistory(NamedTuple):
         return cls(max(*ids, metadata.next_shard - 1), recovered_ms, ids_lost_until, tuple(forks.values()))
 
     def has_shard(self, shard: ShardId, day: str) -> bool:
-        """Whether a shard that was archived on this day is in the map, is being split off, or was abandoned by a recovery."""
+        """Whether a shard that was archived on `day` is in the map, is being split off, or was abandoned by a recovery."""
         return shard <= self.highest_shard or day <= self.ids_lost_until
 
     def has_line(self, line: int) -> bool:
-        """Whether a recorded recovery may have begun a line. Its number is a time, by the clock of the operator's machine."""
+        """Whether a recorded recovery may have begun a timeline. Its number is a timestamp from the operator's machine."""
         return not line or (self.recovered_ms > 0 and line * 1000 <= self.recovered_ms + DAY_MS)

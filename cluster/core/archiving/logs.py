@@ -1,9 +1,10 @@
-"""Ships committed log entries: at intervals, or when there are enough, one object with those of all shards that this node
-leads. Idle shards cost nothing.
+"""Ships committed log entries: one object for all shards that this node leads, periodically or when an object is full.
 
-One object is on its way at a time. So what a shard ships next follows from what has arrived, and nothing else is remembered.
+Idle shards cost nothing. Only one object is in flight at a time, so each shard's next entries follow from its archived index,
+and no other state is needed.
 
-An object waits for the code that its commands name. The deployment is in the log of the system shard, but that may lag.
+An object waits until the bundles that its commands reference are archived. Their deployment is in the system shard's log, but
+that log may lag.
 """
 
 from __future__ import annotations
@@ -31,20 +32,27 @@ from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.replica import ShardReplica
 
 ROLL_CALL_MS = 6 * 3600 * 1000.0
-"""How often an object also says of the idle shards how far they are. Then the other replicas are told again, too: one may have
-missed it, and keeps its log until it hears. Each day's first object says it as well, so that a survey knows where to look."""
+"""The interval between roll calls, in which a log object also reports the archived index of each idle shard. The followers are
+then notified again, because one that missed a report keeps its log until the next. Each day's first object has a roll call too,
+so that a survey knows where to find one.
+"""
 READ_BYTES = 256 * 1024
-"""Entries read at a time, between two looks at the clock."""
+"""The size of one log read. The time slice is checked between reads."""
 LOOK_FOR_CODE_MS = 20.0
 CODE_PATIENCE_MS = 10_000.0
-"""An object waits no longer for code, and later ones do not wait for the same. One bundle that is lost, or damaged in the
-store, must not hold back all shards."""
+"""The maximum time that an object waits for a bundle. Later objects do not wait for the same bundle again, so that one lost or
+corrupt bundle cannot block all shards.
+"""
 _HEAL = int(CommandKind.HEAL)
 _NOTED = NEED_CODE | {_HEAL}
 
 
 class LogObject(NamedTuple):
-    """healed: by shard, the last entry with a heal. began_ms: when the object was begun."""
+    """A summary of a log object that this node has shipped.
+
+    healed: by shard, the last index that contains a heal.
+    began_ms: when the object was started.
+    """
 
     name: str
     parts: list[LogPart]
@@ -53,13 +61,16 @@ class LogObject(NamedTuple):
 
 
 Arrived = Callable[[LogObject, float], None]
-"""Called with an object that has arrived, and the present time."""
+"""A callback that receives an uploaded object and the current time."""
 Unreadable = Callable[[ShardReplica, StorageDamaged, float], None]
-"""Called with a replica whose log cannot be read, why, and the present time."""
+"""A callback that receives a replica whose log is unreadable, the error, and the current time."""
 
 
 class _Held(NamedTuple):
-    """An object that waits for these bundles. stored: see `Uploads.add`."""
+    """A log object whose upload waits until the bundles in `codes` are archived, or until `until_ms`.
+
+    stored: see `Uploads.add`.
+    """
 
     upload: Upload
     stored: Callable[[float], None]
@@ -68,8 +79,13 @@ class _Held(NamedTuple):
 
 
 class LogShipper:
-    """boot: how often this node has started. every_ms: between two objects. object_bytes: an object ends at this size.
-    stamp: see `Clocks.stamp`. ship_code: see `CodeShipper.ship`.
+    """The uploader that batches the committed entries of all shards led here into log objects.
+
+    boot: this node's boot count.
+    every_ms: the interval between two objects.
+    object_bytes: the size at which an object is full.
+    stamp: see `Clocks.stamp`.
+    ship_code: see `CodeShipper.ship`.
     """
 
     def __init__(
@@ -100,21 +116,21 @@ class LogShipper:
         self._stamp = stamp
         self._ship_code = ship_code
         self.behind: dict[ShardId, None] = {}
-        """Shards led here with entries that the archive lacks, for the next object."""
+        """The shards led here that have unarchived entries for the next object."""
         self._due: dict[ShardId, None] = {}
-        """The same for the present one. What is read of it is not read again, whatever comes meanwhile."""
+        """The shards that remain for the current object. A finished shard is not read again, even if it commits more."""
         self.busy = False
-        """Whether an object is begun and not complete."""
+        """Whether an object is being assembled."""
         self.deadline_ms = 0.0
-        """When the next object is begun. Without anything to say it is not stored."""
+        """When to start the next object. An empty object is not uploaded."""
         self._on_its_way = False
         self._hurried = False
         self._number = 0
         self._called_ms = -math.inf
-        """When an object last said how far the idle shards are."""
+        """The time of the last roll call."""
         self._called_day = 0
         self._to_call: list[ShardId] = []
-        """Shards of which the present object is still to say that."""
+        """The idle shards that remain for the current object's roll call."""
         self._began_ms = 0.0
         self._pieces: list[Piece] = []
         self._bytes = 0
@@ -122,24 +138,24 @@ class LogShipper:
         self._healed: dict[ShardId, LogIndex] = {}
         self._held: _Held | None = None
         self.overdue: set[bytes] = set()
-        """The code of objects that have waited in vain."""
+        """The bundles for which an object's wait has timed out."""
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
-        """A shard that is led here may have applied something."""
+        """Queue a shard led here if it has unarchived entries."""
         hold = replica.archive
         assert hold is not None, "archiving is on"
         if hold.archived.through < replica.settled:
             self.behind[replica.id] = None
 
     def hurry(self, now_ms: float) -> None:
-        """Begin the next object without waiting for the interval."""
+        """Start the next object without waiting for the interval."""
         if self.busy or self._on_its_way:
             self._hurried = True
         else:
             self.deadline_ms = min(self.deadline_ms, now_ms)
 
     def tick(self, now_ms: float, wall_ms: int, expired: Callable[[], bool]) -> None:
-        """Read what is due, for one slice of time, and ship it when it is complete."""
+        """Assemble the object that is due, for one time slice, and upload it when it is complete."""
         if self._held is not None:
             if now_ms >= self.deadline_ms:
                 self._hand_out(self._held, now_ms)
@@ -165,7 +181,7 @@ class LogShipper:
                 return
 
     def _read_next(self, now_ms: float) -> None:
-        """Add entries of the first shard that is due. If it has no more, the next one follows."""
+        """Add entries of the first due shard to the object, or dequeue the shard if it has no more."""
         shard = next(iter(self._due))
         begun = self._pieces[-1] if self._pieces and self._pieces[-1][0].shard == shard else None
         runs: list[Run] = []
@@ -192,9 +208,10 @@ class LogShipper:
             self._pieces[-1] = (part_of(shard, part.lineage, part.first, runs[-1].last_index), before + runs)
 
     def _entries(self, replica: ShardReplica | None, begun: Piece | None) -> list[Run]:
-        """The next entries that the archive lacks; empty if this node cannot tell or does not lead any more, or if they do not
-        go on where the part ends that was begun: its log was cut since then, or the shard recovered. The next object has them.
-        Raises StorageDamaged.
+        """Read a shard's next unarchived entries. Raises StorageDamaged.
+
+        Returns none if this node no longer leads the shard, or if the entries do not continue the part `begun` because the log
+        was truncated or the shard was recovered. The next object then includes them.
         """
         if replica is None or replica.archive is None or not replica.serves:
             return []
@@ -207,7 +224,7 @@ class LogShipper:
         return list(map(replica.isolations.for_archive, replica.raft.entries(first, replica.settled, READ_BYTES)))
 
     def _tell_of_cut(self, shard: ShardId) -> None:
-        """Add a part without entries if all that the archive lacks were cut: no later entry may come to show the gap."""
+        """Add an empty part if all unarchived entries were truncated, because no later entry may follow to reveal the gap."""
         replica = self._replicas.get(shard)
         if replica is None or replica.archive is None or not replica.serves:
             return
@@ -237,7 +254,7 @@ class LogShipper:
         )
 
     def _hand_out(self, held: _Held, now_ms: float) -> None:
-        """Have an object stored, unless it is to wait for code."""
+        """Upload an object, unless it must still wait for code."""
         if now_ms >= held.until_ms:
             self.overdue |= held.codes
         if self._ship_code(held.codes) or self._ship_code(held.codes - self.overdue):
@@ -247,14 +264,14 @@ class LogShipper:
             self._held, self.deadline_ms = held, now_ms + LOOK_FOR_CODE_MS
 
     def _note(self, notes: list[Upload], stored: Callable[[float], None], now_ms: float) -> None:
-        """An object has arrived. It counts only when the notes of its erasures and the hints of its isolations have too."""
+        """Upload an object's erasure markers and isolation hints. The object counts as archived only after all of them."""
         if notes:
             self._uploads.add(notes[0], partial(self._note, notes[1:], stored))
         else:
             stored(now_ms)
 
     def _call(self, shard: ShardId) -> None:
-        """Add a part without entries for an idle shard, if it is led here."""
+        """Add an empty part that reports the archived index of an idle shard, if this node leads it."""
         replica = self._replicas.get(shard)
         if replica is None or replica.archive is None or not replica.serves:
             return
@@ -263,7 +280,7 @@ class LogShipper:
             self._pieces.append((part_of(shard, lineage, LogIndex(archived.through + 1), archived.through), []))
 
     def _stored(self, shipped: LogObject, next_ms: float, now_ms: float) -> None:
-        """Everything has arrived. If the object was full, there is more, and the next one follows at once."""
+        """Finish an object's upload. If the object was full, the next one starts immediately."""
         next_ms = now_ms if self._hurried else next_ms
         self._on_its_way = self._hurried = False
         self._arrived(shipped, now_ms)
@@ -271,7 +288,7 @@ class LogShipper:
 
 
 def _abandoned_in(pieces: list[Piece]) -> Iterator[Abandoned]:
-    """The unsafe isolations in these entries."""
+    """Yield a retention hint for each unsafe isolation in these entries."""
     for part, runs in pieces:
         for each in chain.from_iterable(map(logged_in, runs)):
             if each.isolation.epoch:
@@ -279,7 +296,7 @@ def _abandoned_in(pieces: list[Piece]) -> Iterator[Abandoned]:
 
 
 def _commands_in(runs: list[Run]) -> Iterator[tuple[LogIndex, LogCommand]]:
-    """The commands of these entries that need code or heal a document, with their entries. Raises StorageDamaged."""
+    """Yield the commands that need code or heal a document, each with its index. Raises StorageDamaged."""
     for run in runs:
         for index, payload in enumerate(run.payloads, run.first_index):
             if payload and payload[0] != SPLIT_MARK:

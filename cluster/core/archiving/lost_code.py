@@ -1,4 +1,4 @@
-"""Fetches code from the archive that no peer has sent. After a quorum recovery only the lost nodes may have had it."""
+"""Fetches bundles from the archive if no peer sends them. After a quorum recovery, only the lost nodes may have had them."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ from cluster.core.context import CoreContext
 from cluster.storage.bundles import bundle_hash
 
 PATIENCE_MS: Final = 2_000.0
-"""How long peers have to send missing code, and the time between two attempts."""
+"""How long to wait for a peer to send a missing bundle, and the interval between attempts."""
 
 
 class LostCode:
-    """A part of the pump. store: takes the hash and the bytes of a bundle."""
+    """A background task of the node core that downloads missing bundles from the archive.
+
+    store: called with the hash and the bytes of each downloaded bundle.
+    """
 
     busy = False
 
@@ -31,7 +34,7 @@ class LostCode:
         self.deadline_ms = math.inf
 
     def tick(self, now_ms: float) -> None:
-        """See Part."""
+        """Request the missing bundles if the wait for peers has expired."""
         missing = self._programs.missing
         if now_ms >= self.deadline_ms:
             self.deadline_ms = math.inf

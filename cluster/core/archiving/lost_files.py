@@ -1,9 +1,9 @@
-"""Brings large files from the archive that no node has: after a restore that is all of them.
+"""Fetches large files that no node has from the archive. After a restore, that is every file.
 
-What somebody reads comes first, and the rest one after the other. Documents are served meanwhile. The files of a restored
-cluster are in the archive of the lost one (`ClusterMetadata.origins`), below the same address.
+Files that a client is reading come first, and the rest follow sequentially while documents are served. A restored cluster's
+files are in the lost cluster's archive (`ClusterMetadata.origins`), under the same address.
 
-Invariant: a file counts as being here only if the whole has its hash.
+Invariant: a file is available locally only after its complete content has matched its hash.
 """
 
 from __future__ import annotations
@@ -25,17 +25,21 @@ from cluster.shard.model.files import Files
 from cluster.storage.files import PART_BYTES, StoredFile, part_bytes, part_count
 
 PATIENCE_MS: Final = 180_000.0
-"""For one object. The client of a store answers or fails sooner, unless a disk hangs."""
+"""The timeout for one object. A store client responds or fails sooner, unless a disk hangs."""
 RETRY_MS: Final = 10_000.0
-"""After the store did not answer."""
+"""The delay after a failed request."""
 RECHECK_MS: Final = 600_000.0
-"""After the archive did not have a file. An operator may copy it there."""
+"""The delay before looking again for a file that was not in the archive. An operator may copy it there."""
 
 
 class _Fetch:
-    """A file on its way to this node. places: the clusters whose archives may have it, None for this one; the first one is
-    asked. piece: the next object. number: the next part. parts: those that have come and are still to be stored. until_ms: when
-    the store must have answered; infinite while it was not asked.
+    """The state of one large file's download from the archive.
+
+    places: the clusters whose archives may have the file, with None for this cluster. The first is tried next.
+    piece: the number of the next object.
+    number: the number of the next chunk.
+    parts: the downloaded chunks that are not stored yet.
+    until_ms: the deadline of the current request; infinite before the first.
     """
 
     __slots__ = ("hash", "number", "parts", "piece", "places", "receipt", "sha", "size", "until_ms")
@@ -52,7 +56,10 @@ class _Fetch:
 
 
 class LostFiles:
-    """bytes_per_second: how fast files come that nobody waits for."""
+    """The downloader of large files that exist only in the archive.
+
+    bytes_per_second: the rate limit for files that no client is waiting for.
+    """
 
     def __init__(self, context: CoreContext, files: Files, downloads: Downloads, bytes_per_second: int) -> None:
         self._metadata = context.metadata
@@ -63,15 +70,15 @@ class LostFiles:
         self._bucket = TokenBucket(bytes_per_second, PART_BYTES, 0.0)
         self._fetch: _Fetch | None = None
         self._due_ms = 0.0
-        """When the next file may come that nobody waits for."""
+        """When the rate limit allows the next background download."""
         self._again_ms = 0.0
-        """When the store is asked again, after it did not answer."""
+        """When to retry after a failed request."""
         self._recheck_ms = math.inf
-        """When the files that the archive did not have may be asked for again."""
+        """When to look again for the files that were not in the archive."""
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work to do."""
         return min(self._fetch_ms, self._recheck_ms)
 
     @property
@@ -83,7 +90,7 @@ class LostFiles:
         return self._again_ms if self._files.read else max(self._due_ms, self._again_ms)
 
     def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
-        """Store what has come, and ask for the next file, for one slice of time."""
+        """Store downloaded chunks and request the next file, for one time slice."""
         if now_ms >= self._recheck_ms:
             self._recheck_ms = math.inf
             self._files.not_archived.clear()
@@ -92,7 +99,7 @@ class LostFiles:
         fetch = self._fetch
         if fetch is None:
             self._begin(now_ms)
-        elif fetch.hash not in self._files.away:  # it came from a node, or nothing names it any more
+        elif fetch.hash not in self._files.away:  # a peer sent it, or it is no longer referenced
             self._end(fetch)
         elif fetch.parts:
             self._store(fetch, now_ms, expired)
@@ -109,7 +116,7 @@ class LostFiles:
         self._ask(fetch, now_ms)
 
     def _ask(self, fetch: _Fetch, now_ms: float) -> None:
-        """Ask for the next piece."""
+        """Request the next piece."""
         name, cluster = piece_prefix(fetch.hash, fetch.piece), fetch.places[0]
         owner = self._cluster_id.hex() if cluster is None else cluster
         hash, piece = fetch.hash, fetch.piece
@@ -118,7 +125,7 @@ class LostFiles:
         self._downloads.add(download, partial(self._arrived, fetch))
 
     def _arrived(self, fetch: _Fetch, content: Piece | Exception, now_ms: float) -> None:
-        """The store has answered."""
+        """Handle the store's response."""
         if fetch is not self._fetch:
             return
         if isinstance(content, Piece) and _continues(fetch, content):
@@ -140,7 +147,7 @@ class LostFiles:
                 self._missed(fetch, now_ms)
 
     def _store(self, fetch: _Fetch, now_ms: float, expired: Callable[[], bool]) -> None:
-        """Store parts that have come."""
+        """Store the downloaded chunks."""
         while fetch.parts:
             part = fetch.parts.popleft()
             fetch.sha.update(part)
@@ -162,18 +169,18 @@ class LostFiles:
             self._missed(fetch, now_ms)
 
     def _missed(self, fetch: _Fetch, now_ms: float) -> None:
-        """No archive has an intact copy of a file."""
+        """Record that no archive has an intact copy of a file."""
         self._files.found_unarchived(fetch.hash)
         self._recheck_ms = min(self._recheck_ms, now_ms + RECHECK_MS)
 
     def _end(self, fetch: _Fetch) -> None:
-        """Give up what has come of a file."""
+        """Discard a partial download."""
         self._fetch = None
         self._files.store.give_up(self._turn.batch, fetch.receipt)
 
 
 def _continues(fetch: _Fetch, piece: Piece) -> bool:
-    """Whether a piece has the next parts of the file that is meant."""
+    """Whether a piece has the sizes that the file's next chunks must have."""
     numbers = range(fetch.number, min(fetch.number + len(piece.parts), part_count(fetch.size)))
     return (
         piece.size == fetch.size

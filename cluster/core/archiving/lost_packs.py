@@ -1,9 +1,10 @@
-"""Checks that the archive has the packs that a base needs, and that they can be read.
+"""Checks that the packs that a base references exist in the archive and are readable.
 
-A shelved document exists only in its pack. If the archive is replaced or emptied, no node can store that pack again: the
-operator has to copy it. Until then the base does not count.
+A cold document exists only in its pack. If the archive is replaced or emptied, no node can upload that pack again, so the
+operator must copy it. Until then the base does not count as complete.
 
-Invariant: each pack of the base in `Archived.base_folder` has been read in this archive. So the next base reads only new ones.
+Invariant: every pack of the base in `Archived.base_folder` has been read in this archive, so the next base reads only new
+packs.
 """
 
 from __future__ import annotations
@@ -23,8 +24,10 @@ from cluster.ids import ShardId
 
 
 class PackCheck(NamedTuple):
-    """How far the packs of a base are checked. lost: one that is missing or damaged; empty if none was found. unread: those
-    that the store lists, and that are still to be read.
+    """The progress of verifying the packs that a base references.
+
+    lost: a pack that is missing or corrupt; empty if none was found.
+    unread: the packs that the store lists and that remain to be read.
     """
 
     lost: str
@@ -32,11 +35,14 @@ class PackCheck(NamedTuple):
 
 
 Checked = Callable[[PackCheck | Exception, float], None]
-"""Called with the result of a step, or with the store's error, and the present time."""
+"""A callback that receives the result of one step, or the store's error, and the current time."""
 
 
 class LostPacks:
-    """missing: by shard, one of the packs that it needs, and that the archive lacks or has damaged."""
+    """The verifier of the packs that bases reference, which tracks the shards with a missing or corrupt pack.
+
+    missing: one such pack for each affected shard.
+    """
 
     def __init__(self, cluster: str, downloads: Downloads) -> None:
         self.missing: dict[ShardId, str] = {}
@@ -44,7 +50,7 @@ class LostPacks:
         self._downloads = downloads
 
     def begin(self, base: BaseName, packs: Set[str], previous: BaseName | None, checked: Checked) -> None:
-        """List the packs of a base. previous: the shard's last base that counted in this archive."""
+        """Start a check by listing a base's packs. `previous` is the shard's last complete base in this archive."""
         self._downloads.add(Download.query(PACKS + base.folder, partial(self._list, frozenset(packs), previous)), checked)
 
     def read_next(self, check: PackCheck, checked: Checked) -> None:
@@ -60,7 +66,7 @@ class LostPacks:
         self._downloads.add(Download.query(f"{pack}#check", partial(self._is_sound, pack)), answered)
 
     def look_again(self, returned: Callable[[ShardId, float], None]) -> None:
-        """Read the missing packs. returned: called with each shard whose pack is sound now."""
+        """Read the missing packs again, and call `returned` with each shard whose pack is now intact."""
 
         def answered(shard: ShardId, check: PackCheck | Exception, now_ms: float) -> None:
             if isinstance(check, PackCheck) and not check.lost and shard in self.missing:
@@ -73,7 +79,7 @@ class LostPacks:
     def _list(self, packs: Set[str], previous: BaseName | None, store: Store) -> PackCheck:
         folders = sorted({pack[: pack.rindex("/") + 1] for pack in packs})
         if missing := packs - {name for folder in folders for name in store.names(folder)}:
-            return PackCheck(max(missing))  # a copy in the order of the names brings it last
+            return PackCheck(max(missing))  # a copy in name order restores this one last
         if previous is not None:
             with suppress(ArchiveDamaged):
                 packs = packs - set(decode_end(store.read(previous.end), self._cluster, previous).packs)

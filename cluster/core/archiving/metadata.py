@@ -1,8 +1,8 @@
-"""Tracks whether the archive has the decisions without which the other shards cannot be restored.
+"""Tracks whether the archive has the cluster metadata that is needed to restore the other shards.
 
-A restore takes the shards' ranges, the deployed code, recoveries and old isolations from the archived system shard. That shard
-reaches the archive at its own pace, and its first base may precede the first decision. Other decisions, such as moves and
-balances, may lag like any command.
+A restore takes hash ranges, deployed code, recoveries and old isolations from the archived system shard. That shard is archived
+at its own pace, and its first base may predate all metadata. Other metadata, such as replica moves and balances, may lag like
+any command.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from cluster.shard.replica import ShardReplica
 
 
 class NeededMetadata:
-    """Remembers the entry of the system shard by which the needed decisions last changed."""
+    """A tracker of the system shard's log index at which the metadata that a restore needs last changed."""
 
     def __init__(self, metadata: MetadataCache) -> None:
         self._metadata = metadata
@@ -23,7 +23,7 @@ class NeededMetadata:
         self._index = LogIndex(0)
 
     def look_at(self, system: ShardReplica) -> None:
-        """The system shard is led here, and may have applied something."""
+        """Update the index from the system shard, which this node leads."""
         metadata = self._metadata.current
         if metadata.version != self._version:
             self._version = metadata.version
@@ -32,13 +32,13 @@ class NeededMetadata:
                 self._needed, self._index = needed, system.applied
 
     def are_archived(self, system: ShardReplica) -> bool:
-        """Whether the archived log of the system shard, which is led here, has a shard map and all needed decisions."""
+        """Whether the archived log of the system shard, which this node leads, has a shard map and all needed metadata."""
         assert system.archive is not None, "archiving is on"
         self.look_at(system)
         return self._metadata.current.shard_map is not None and self._index <= system.archive.archived.through
 
     def mapped(self, replicas: list[ShardReplica]) -> list[ShardReplica]:
-        """The replicas whose range is the one in the shard map. The map learns of a split after the shards."""
+        """Return the replicas whose hash range matches the shard map. The map records a split later than the shards do."""
         ranges = _ranges(self._metadata.current)
         return [replica for replica in replicas if (replica.id, *replica.cache.interval) in ranges]
 

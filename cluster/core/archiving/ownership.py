@@ -1,12 +1,14 @@
-"""Decides whether an archive holds this cluster's history. A node ships nothing to it and deletes nothing before that.
+"""Decides whether an archive holds this cluster's history. Until it does, a node neither uploads to it nor deletes from it.
 
-Two histories can have one cluster id: a new cluster has the settings of a lost one, or all data directories are put back from
-older copies. So each process surveys the archive, and compares the result with the registry of nodes and with its own logs.
-Only committed entries are archived, so every replica of the same history has the samples or gets them.
+Two histories can share a cluster id: a new cluster may reuse the settings of a lost one, or all data directories may be rolled
+back to older copies. Each process therefore surveys the archive (`cluster.core.archiving.survey`), and compares the samples
+with the node registry and its own logs. Only committed entries are archived, so every replica of the same history has the
+sampled entries or eventually receives them.
 
-A sampled shard that the node's decisions do not explain keeps it waiting too. That is no verdict: its map may only be behind.
+The node also waits if its metadata does not account for a sampled shard. That is not proof of a different history, because the
+node's shard map may be stale.
 
-A verdict is noted in `Archived.foreign`, because the log that proves it is cut sooner or later.
+A proven mismatch is recorded in `Archived.foreign`, because the log that proves it is eventually truncated.
 """
 
 from __future__ import annotations
@@ -29,16 +31,17 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.shard.replica import ShardReplica
 
 OTHER_HISTORY: Final = (
-    "the archive has commands that this cluster lacks, as if its data directories were older copies; "
-    "set another `archive` on all nodes, and keep this one to restore those commands"
+    "the archive has commands that are missing from this cluster, as if its data directories were rolled back; "
+    "set a different `archive` on all nodes, and keep this one to restore those commands"
 )
 
 
 class Ownership:
-    """trouble: why the last survey failed; empty if it did not.
+    """The check that keeps a node from writing to an archive that holds a different history of its cluster.
 
-    ask_again: called with the time from which `admits` may answer differently. refuted: called with a replica whose history is
-    not that of the archive, and the archive's id.
+    trouble: the error of the last survey; empty if it succeeded.
+    ask_again: called with the time from which `admits` may return a different result.
+    refuted: called with a replica whose history differs from the archive's, and with the archive's id.
     """
 
     def __init__(
@@ -56,31 +59,31 @@ class Ownership:
         self._refuted = refuted
         self.trouble = ""
         self._archive = b""
-        """The id of the archive that is surveyed."""
+        """The id of the surveyed archive."""
         self._surveyed = self._admitted = False
         self._open: dict[ShardId, list[Sample]] = {}
-        """Samples that no replica here has confirmed. Those of other nodes' shards stay: a replica may move here."""
+        """The samples that no local replica has confirmed. Those of other shards are kept, because a replica may move here."""
         self._log_ends: dict[ShardId, LogIndex] = {}
-        """Where the logs of these shards ended when they were first looked at after the survey."""
+        """The last index of each of those shards when it was first examined after the survey."""
         self._unknown: dict[ShardId, str] = {}
-        """The sampled shards that this node's decisions do not explain, each with its day."""
+        """The sampled shards that this node's metadata does not account for, each with the day of its sample."""
         self._versions = (0, 0)
-        """Of the map and the decisions that did not explain them."""
+        """The versions of the shard map and the metadata that did not account for them."""
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work to do."""
         return -math.inf if self._unknown and self._versions != self._present_versions() else math.inf
 
     def tick(self, now_ms: float) -> None:
-        """Check whether newer decisions explain the unknown shards."""
+        """Check whether newer metadata accounts for the unknown shards."""
         if now_ms >= self.deadline_ms:
             self._keep_unknown(self._unknown)
             if not self._unknown:
                 self._ask_again(now_ms)
 
     def admits(self, archive: bytes, now_ms: float) -> bool:
-        """Whether the node may write to the archive with this id. The first call begins the survey."""
+        """Whether the node may write to the archive with this id. The first call starts the survey."""
         if archive != self._archive:
             self._archive, self._surveyed, self._open, self._log_ends, self._unknown = archive, False, {}, {}, {}
             today = day_of(self._context.clocks.wall_ms(now_ms))
@@ -91,15 +94,16 @@ class Ownership:
 
     @property
     def objection(self) -> str:
-        """Why the archive seems to hold another history; empty if it does not.
+        """Why the archive appears to hold a different history; empty if it does not.
 
-        A leader that lacks a sample may only have been deposed. Its next commit tells, but an idle shard has none.
+        A leader that is missing a sample may merely have been deposed. Its next commit settles that, but an idle shard has
+        none.
         """
         lacks_sample = any(replica.serves for replica in self._awaited())
         return OTHER_HISTORY if lacks_sample or (self._unknown and self._has_newest_map()) else ""
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
-        """A replica was opened or changed."""
+        """Compare a replica that was opened or has changed with the samples."""
         assert replica.archive is not None, "archiving is on"
         if self._archive and replica.archive.archived.foreign == self._archive:
             self._uploads.end(OTHER_HISTORY)
@@ -141,16 +145,17 @@ class Ownership:
         return system.raft.configuration.lineage.fork <= self._context.router.map.shard(SYSTEM_SHARD).configured
 
     def _is_of_earlier_cluster(self, survey: Survey) -> bool:
-        """Whether the archive knows a node by another data directory than the registry does, and has no writer of this cluster.
+        """Whether the archive records a different data directory for a node than the registry, and has no writer of this
+        cluster.
 
-        One such name alone proves nothing: a recovery can lose a registration, and the name is then used again.
+        One such mismatch alone proves nothing, because a recovery can lose a registration and the node name is then reused.
         """
         known = {each.node: each.directory for each in self._context.metadata.current.nodes if each.directory}
         same = {node: known[node] == directory for node, directory in survey.directories.items() if node in known}
         return bool(survey.writers) and not all(same.values()) and not any(map(same.get, survey.writers))
 
     def _awaited(self) -> list[ShardReplica]:
-        """The replicas with open samples, apart from those that may never get them."""
+        """Return the replicas with unconfirmed samples, except those that may never receive the entries."""
         replicas = filter(None, map(self._context.replicas.get, self._open))
         return [replica for replica in replicas if replica.serves or (replica.is_member and replica.health.may_lead)]
 
@@ -161,18 +166,18 @@ class Ownership:
             del self._open[replica.id], self._log_ends[replica.id]
             if not self._admitted and not self._awaited():
                 self._ask_again(now_ms)
-        # A replica that was not awaited has been elected after the survey, so it has all that was committed before.
+        # A replica that was not awaited was elected after the survey, so it has every entry that was committed before.
         elif (self._admitted and replica.serves) or any(self._contradicts(replica, each) for each in samples):
             self._uploads.end(OTHER_HISTORY)
             self._refuted(replica, self._archive)
 
     def _is_open(self, replica: ShardReplica, sample: Sample) -> bool:
-        """Whether a replica should have a sample, and does not."""
+        """Whether a replica should have a sampled entry but does not."""
         assert replica.archive is not None, "archiving is on"
         raft, archived = replica.raft, replica.archive.archived
         lineage = raft.configuration.lineage
         if lineage != sample.lineage:
-            return lineage.line < sample.lineage.line  # a later line has given up the entry, or has its own objects
+            return lineage.line < sample.lineage.line  # a later timeline abandoned the entry or has its own objects
         if (archived.archive, archived.line) == (self._archive, lineage.line) and sample.entry <= archived.through:
             return False
         if sample.entry > raft.last_index:
@@ -181,11 +186,12 @@ class Ownership:
             if sample.fingerprint is not None and sample.entry > raft.snapshot.index:
                 run = raft.entries(sample.entry, sample.entry, 1)[0]
                 return fingerprint_of(run.term, run.payloads[0]) != sample.fingerprint
-        return False  # the entry is cut or unreadable, so nothing can be compared
+        return False  # the entry is truncated or unreadable, so it cannot be compared
 
     def _contradicts(self, replica: ShardReplica, sample: Sample) -> bool:
-        """Whether a replica can never get an open sample: it has applied another entry in its place, or has committed an entry
-        as leader after the survey.
+        """Whether a replica can never receive an unconfirmed sample.
+
+        That is so if it has applied a different entry at that index, or has committed an entry as leader since the survey.
         """
         raft, applied = replica.raft, replica.applied
         if raft.configuration.lineage == sample.lineage and applied >= sample.entry:

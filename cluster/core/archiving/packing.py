@@ -1,13 +1,14 @@
-"""Leaves documents that nobody uses to the archive: their records go there in packs, and then off the disks.
+"""Offloads idle documents: uploads their checkpoints to the archive in packs, and then removes them from disk.
 
-The leader looks for them in the records of its shards, some at a time, like for a base. Records have no time. But the shard's
-bases say how far its log was when each was begun (`Archived.marks`). So a record without a later entry was not changed since.
+The leader scans the checkpoints of its shards incrementally, as it does for a base. Checkpoints have no timestamp, but each
+base records the log index at which it was started (`Archived.marks`). A checkpoint with no later entry has not changed since
+that time.
 
-A pack that arrives only after hours is not used. So the day in its name, by the time that never goes back, says when documents
-began to need it. `cluster.archive.retention` relies on that.
+A pack whose upload takes hours is not used. The day in its name, which comes from the shard's monotonic time, therefore shows
+when documents began to depend on it. `cluster.archive.retention` relies on this.
 
-Invariant: a document is shelved only after its pack was read back from the store, and while all nodes of its shard have an
-archive: any of them may lead next.
+Invariant: a document is offloaded only after its pack was read back from the store, and only while all nodes of its shard use
+this archive, because any of them may become the leader.
 """
 
 from __future__ import annotations
@@ -40,23 +41,26 @@ from cluster.storage.keys import document_of
 from cluster.storage.records import NOT_WAITING
 
 READ_BYTES: Final = 128 * 1024
-"""Records read at a time. This takes a millisecond or two."""
+"""The size of one read of checkpoints, which takes a millisecond or two."""
 PACK_BYTES: Final = 1024 * 1024
-"""Of records. Whoever wants one of them reads the whole pack."""
+"""The target size of a pack. It is small because loading one document reads the whole pack."""
 LOOKS: Final = 16
-"""A shard is searched so often in the time after which a document is cold."""
+"""The number of times that a shard is scanned during one `cold_after_ms` period."""
 PAUSE_MS_MAX: Final = 3_600_000.0
 PATIENCE_MS: Final = 3 * 3_600_000.0
-"""For a pack to arrive."""
+"""The timeout for uploading a pack."""
 
 
 @dataclass(slots=True)
 class _Search:
-    """A shard in which cold documents are looked for.
+    """The state of a scan of one shard for idle documents to offload.
 
-    led_term: in which this node leads it. cut: records without a later entry are cold. after: records up to this name are read.
-    found, rows: records for the next pack, and the last rows of their histories. pack: the one that is on its way; empty if
-    none is. packed_ms: since when.
+    led_term: the term in which this node leads the shard.
+    cut: a checkpoint with no entry after this index is idle.
+    after: the cursor for reading checkpoints.
+    found, rows: the checkpoints and last history rows for the next pack.
+    pack: the name of the pack in flight; empty if there is none.
+    packed_ms: when its upload started.
     """
 
     replica: ShardReplica
@@ -72,15 +76,18 @@ class _Search:
 
     @property
     def stands(self) -> bool:
-        """Whether this node still decides about these documents."""
+        """Whether this node can still offload these documents."""
         replica = self.replica
         leads = replica.serves and replica.health.may_propose and replica.request_tracker.led_term == self.led_term
         return leads and not replica.cache.doubted and replica.cache.interval == self.interval
 
 
 class Packer:
-    """boot: how often this node has started. shares_archive: whether another node has reported the same archive. ask: has the
-    nodes of some shards report theirs.
+    """The scanner that finds idle documents in the shards led here and offloads them to the archive in packs.
+
+    boot: this node's boot count.
+    shares_archive: whether a peer has reported the same archive id.
+    ask: requests the archive id from the nodes of the given shards.
     """
 
     def __init__(
@@ -104,33 +111,33 @@ class Packer:
         self._bytes_min = config.cold_bytes_min
         self._bucket = TokenBucket(config.base_bytes_per_second, READ_BYTES, 0.0)
         self._searched: dict[ShardId, LogIndex] = {}
-        """How far the log was that each shard was last searched for."""
+        """The `cut` of each shard's last completed scan."""
         self._search: _Search | None = None
         self._queue: list[ShardId] = []
-        """Shards that are still to be looked at, before all are again at `_again_ms`."""
+        """The shards that remain in this pass. The next pass starts at `_again_ms`."""
         self._again_ms = 0.0
         self._due_ms = 0.0 if self._cold_ms else math.inf
         self._number = 0
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work to do."""
         search = self._search
         return search.packed_ms + PATIENCE_MS if search is not None and search.pack else self._due_ms
 
     def start_over(self, now_ms: float) -> None:
-        """The store may have lost the pack that was just read back."""
+        """Abandon the current scan, because the store may have lost the pack that was just read back."""
         if self._search is not None:
             self._search, self._due_ms = None, now_ms
 
     def _lacks(self, replica: ShardReplica) -> bool:
-        """Whether some node of a shard has not reported this archive, so that it may be unable to read a pack."""
+        """Whether any node of a shard has not reported this archive's id, and so may be unable to read a pack."""
         return any(
             node != self._context.node and not self._shares_archive(node) for _, node in replica.raft.configuration.places
         )
 
     def tick(self, now_ms: float, expired: Callable[[], bool]) -> None:
-        """Go on with the present search, or begin the next one, for one slice of time."""
+        """Continue the current scan or start the next, for one time slice."""
         search = self._search
         if now_ms < self.deadline_ms:
             return
@@ -149,7 +156,7 @@ class Packer:
             self._due_ms = self._bucket.ready_at_ms(now_ms)
 
     def _next(self, now_ms: float, expired: Callable[[], bool]) -> _Search | None:
-        """The next shard that may have cold documents which were not looked for yet."""
+        """Return a scan of the next shard that may have newly idle documents."""
         if now_ms >= self._again_ms:
             self._again_ms = now_ms + min(PAUSE_MS_MAX, self._cold_ms / LOOKS)
             self._queue = list(self._context.replicas) if RULES[self._context.metadata.semantics].shelves else []
@@ -163,7 +170,7 @@ class Packer:
         return None
 
     def _search_in(self, replica: ShardReplica, now_ms: float) -> _Search | None:
-        """A search in this shard, if it may have documents that have become cold."""
+        """Return a scan of this shard, or None if no document can have become idle or none can be offloaded now."""
         term = replica.request_tracker.led_term
         if replica.id == SYSTEM_SHARD or replica.archive is None or term is None or not replica.serves or replica.cache.doubted:
             return None
@@ -176,7 +183,7 @@ class Packer:
         return _Search(replica, term, replica.cache.interval, cut)
 
     def _read(self, search: _Search, now_ms: float) -> None:
-        """Read the next records, and pack those that are cold when there are enough."""
+        """Read the next checkpoints, and upload a pack once enough idle ones have been found."""
         replica = search.replica
         try:
             records = replica.stored.read(replica.cache.generation, search.after, READ_BYTES)
@@ -211,7 +218,7 @@ class Packer:
     # -- packs -------------------------------------------------------------------------------------------------------
 
     def _pack(self, search: _Search, now_ms: float) -> None:
-        """Store what was found. Nothing more is read until that has arrived."""
+        """Upload the collected checkpoints as a pack. The scan pauses until the upload is done."""
         self._number += 1
         pack, at_ms = Pack(search.found, search.rows), self._context.clocks.time_of(search.replica, now_ms)
         name = pack_name(at_ms, self._context.node, self._boot, self._number, pack.digest)
@@ -225,9 +232,9 @@ class Packer:
         self._downloads.add(download, partial(self._shelve, search, name, pack))
 
     def _shelve(self, search: _Search, name: str, pack: Pack, there: Pack | Exception, now_ms: float) -> None:
-        """The store has answered. If it has the pack, the documents in it need no disk any more, unless somebody uses them."""
+        """If the pack was read back intact, propose to offload those of its documents that are still idle."""
         if self._search is not search:
-            return  # it took too long
+            return  # it timed out
         search.pack, self._due_ms = "", now_ms
         if there != pack or not search.stands or self._lacks(search.replica):
             self._search = None
@@ -243,11 +250,11 @@ class Packer:
 
 
 def _last_row(replica: ShardReplica, name: bytes, body: bytes) -> LastRow | None:
-    """The last row of a document's history, if that and the record can come back in one command. Without it, the row stays."""
+    """Return a document's last history row if it fits into one command with the checkpoint. Otherwise it stays on disk."""
     try:
         row = last_row(replica.stored.history, document_of(name), decode_record(body).chain)
     except StorageDamaged:
-        return None  # whoever reads it is told
+        return None  # a client that reads the history gets the error
     if row is None or len(body) + len(row.body) > RECORD_BYTES_MAX:
         return None
     return name, row.epoch, row.first_index, row.count, row.body

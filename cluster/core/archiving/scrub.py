@@ -1,6 +1,6 @@
-"""Reads archived objects back, one in each round, to find damage that their names do not show.
+"""Scrubs the archive: reads one object back in each round, to detect corruption that a listing cannot show.
 
-The shards led here take turns. Each goes through the records and packs of its base, and the log objects that audits look for.
+The shards led here take turns. Each cycles through the checkpoint objects and packs of its base, and its audited log objects.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ from cluster.shard.replica import ShardReplica
 
 
 class Scrubber:
-    """lost: called with a shard of which an object is damaged or gone."""
+    """A background check that reads archived objects back, one at a time, to detect corruption.
+
+    lost: called with a shard for which an object is missing or corrupt.
+    """
 
     def __init__(self, context: CoreContext, downloads: Downloads, lost: Callable[[ShardReplica, float], None]) -> None:
         self._context = context
@@ -31,18 +34,18 @@ class Scrubber:
         self._downloads = downloads
         self._lost = lost
         self._queue: list[ShardId] = []
-        """The shards that have not had their turn in this pass."""
+        """The shards that remain in this pass."""
         self._pass = 0
-        """Selects the object of each shard."""
+        """A counter that selects each shard's object in this pass."""
         self._reading = False
 
     def begin_round(self, now_ms: float) -> None:
-        """Read an object of the next shard, unless the last one is still on its way."""
+        """Read an object of the next shard, unless the previous read is still in flight."""
         if self._reading:
             return
         if not self._queue:
             self._queue = [shard for shard, replica in self._context.replicas.items() if replica.serves]
-            # The clock chooses where a process begins. Otherwise frequent restarts would always read the same objects.
+            # Seed the counter from the clock. Otherwise a node that restarts often would always read the same objects.
             self._pass = self._pass + 1 if self._pass else self._context.clocks.read_ms(now_ms)
         while self._queue and not self._reading:
             replica = self._context.replicas.get(self._queue.pop())
@@ -55,7 +58,7 @@ class Scrubber:
                 self._downloads.add(download, partial(self._answered, replica, archived))
 
     def _read(self, base: BaseName, logs: tuple[str, ...], turn: int, store: Store) -> None:
-        """Raises ArchiveDamaged and Unavailable."""
+        """Read and decode the object that `turn` selects. Raises ArchiveDamaged and Unavailable."""
         end = decode_end(store.read(base.end), self._cluster, base)
         names = list(chain(map(base.records, range(end.objects)), end.packs, logs))
         if not names:
@@ -69,7 +72,7 @@ class Scrubber:
             (decode_log if name in logs else decode_pack)(name, body, self._cluster)
 
     def _answered(self, replica: ShardReplica, read: Archived, outcome: Exception | None, now_ms: float) -> None:
-        """Audits report a store that does not answer."""
+        """Report corruption. Other errors are ignored, because audits already report an unavailable store."""
         self._reading = False
         is_held = self._context.replicas.get(replica.id) is replica
         if isinstance(outcome, ArchiveDamaged) and is_held and replica.archive and replica.archive.archived.continues(read):

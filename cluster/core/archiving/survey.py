@@ -1,6 +1,6 @@
-"""A survey of an archive: which nodes have written to it, and the entries that they shipped last.
+"""Surveys an archive: lists the nodes that have written to it, and samples the entries that they shipped last.
 
-It is the evidence by which a node tells whether the archive holds its own history (`cluster.core.archiving.ownership`).
+A node uses the survey to decide whether the archive holds its own history (`cluster.core.archiving.ownership`).
 """
 
 from __future__ import annotations
@@ -18,12 +18,17 @@ from cluster.raft.lineage import Lineage
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
 
 OBJECTS_PER_WRITER_MAX: Final = 16
-"""Log objects of one node and day that are read to find a command. Elections and idle shards produce objects without any."""
+"""The maximum number of log objects per node and day to search for a command. Elections and idle shards produce objects without
+commands.
+"""
 
 
 class Fingerprint(NamedTuple):
-    """Tells apart the entries that two histories have at one index. Their terms alone may be equal, and an isolation changes
-    the payload of an archived entry. at_ms: the entry's time; 0 if it has none.
+    """The term and timestamp of a log entry, which distinguish the entries of two histories at the same index.
+
+    Terms alone may be equal, and payloads cannot be compared because an isolation changes the payload of an archived entry.
+
+    at_ms: the entry's timestamp, or 0 if it has none.
     """
 
     term: Term
@@ -31,7 +36,10 @@ class Fingerprint(NamedTuple):
 
 
 class Sample(NamedTuple):
-    """An archived entry. fingerprint: None if a roll call only says that the archive has it."""
+    """A reference to one archived log entry, which a node compares with its own log.
+
+    fingerprint: None if only the entry's index is known, from a progress report for an idle shard.
+    """
 
     shard: ShardId
     lineage: Lineage
@@ -40,7 +48,10 @@ class Sample(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """directories: the id of each introduced node's data directory. writers: the nodes that shipped the samples.
+    """A sample of an archive's writers and newest log entries, used to check that it holds this cluster's history.
+
+    directories: the data directory id of each node that has registered in the archive.
+    writers: the nodes that shipped the samples.
     days: the newest day on which each shard was sampled.
     """
 
@@ -51,15 +62,16 @@ class Survey(NamedTuple):
 
 
 def fingerprint_of(term: Term, payload: bytes) -> Fingerprint:
-    """The fingerprint of an entry. Raises StorageDamaged."""
+    """Return the fingerprint of an entry. Raises StorageDamaged."""
     return Fingerprint(term, entry_time_ms(payload) if payload and payload[0] != SPLIT_MARK else 0)
 
 
 def take_survey(cluster: str, today: str, store: Store) -> Survey:
-    """Read the introductions, and each node's first and last log objects of the newest day with commands.
+    """Read the node registrations, and each node's first and last log objects of the newest day that has commands.
 
-    Raises Unavailable. A damaged object proves nothing, and is skipped. today: a later day comes from a wrong clock, and
-    may hide newer objects.
+    today: the current date. A later day comes from a wrong clock and may hide newer objects, so the search continues past it.
+
+    Raises Unavailable. A corrupt object proves nothing and is skipped.
     """
     survey = Survey({}, set(), [], {})
     for name in store.names(NODES):
@@ -80,7 +92,7 @@ def take_survey(cluster: str, today: str, store: Store) -> Survey:
 
 
 def _by_writer(store: Store, day: str) -> dict[NodeId, list[str]]:
-    """The names of a day's log objects, oldest first."""
+    """Return the names of a day's log objects by node, the oldest first."""
     names: dict[NodeId, list[str]] = {}
     for name in store.names(day):
         if (log := parse_log_name(name)) is not None:
@@ -89,7 +101,7 @@ def _by_writer(store: Store, day: str) -> dict[NodeId, list[str]]:
 
 
 def _samples_of_writer(cluster: str, store: Store, names: list[str]) -> list[Sample]:
-    """Samples of a node's last objects of a day, back to one with a command, and of its first, which has a roll call."""
+    """Sample a node's last objects of a day, back to one with a command, and its first, which reports all idle shards."""
     samples: list[Sample] = []
     for name in reversed(names[1:][-OBJECTS_PER_WRITER_MAX:]):
         samples += _read_samples(cluster, store, name)
@@ -106,7 +118,7 @@ def _read_samples(cluster: str, store: Store, name: str) -> list[Sample]:
 
 
 def _samples(piece: Piece) -> Iterator[Sample]:
-    """The last entries of a part, back to one with a time. A part without entries gives the one that it names."""
+    """Yield a part's last entries, back to one with a timestamp. An empty part yields the index that it reports."""
     part, runs = piece
     if not runs:
         yield Sample(part.shard, part.lineage, part.last, None)

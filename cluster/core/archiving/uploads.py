@@ -1,4 +1,4 @@
-"""Objects on their way to the store. The pump hands them out, its owner stores them and tells what came of it."""
+"""The queue of uploads to the object store. The node core emits the requests, and its caller performs the I/O."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cluster.archive.objects import Upload
 
 RETRY_MS = 1_000.0
 RETRY_MS_MAX = 60_000.0
-EARLIER_CLUSTER = "an earlier cluster with the same nodes has its archive there: set another `archive`"
+EARLIER_CLUSTER = "the archive belongs to an earlier cluster with the same nodes: set a different `archive`"
 
 
 class _Waiting(NamedTuple):
@@ -20,9 +20,13 @@ class _Waiting(NamedTuple):
 
 
 class Uploads:
-    """outgoing: what the owner takes and stores. trouble: why the store did not take the last object; empty if it did. ended:
-    why nothing is shipped any more; empty while something may be. keeps_versions: the owner found out that the
-    store keeps deleted objects as old versions. replaces: and that it replaces objects although it is asked not to.
+    """A queue of uploads to the object store that retries failures with exponential backoff.
+
+    outgoing: the uploads that have not been taken yet.
+    trouble: the error of the last upload; empty if it succeeded.
+    ended: why archiving has stopped; empty while it has not.
+    keeps_versions: whether the store was found to keep deleted objects as old versions.
+    replaces: whether the store was found to ignore conditional writes and overwrite objects.
     """
 
     def __init__(self) -> None:
@@ -35,35 +39,35 @@ class Uploads:
         self._failures = 0
         self._now_ms = 0.0
         self.deadline_ms = math.inf
-        """When the objects that failed are tried again."""
+        """When to retry the failed uploads."""
         self._paused = False
         self._in_doubt: set[str] = set()
-        """Objects that were on their way at a pause. They may have arrived in the previous archive."""
+        """The uploads that were in flight at a `pause`. They may have gone to the previous archive."""
 
     def pause(self) -> None:
-        """It is unknown which archive the store is. Hand out only the objects that settle this, until `resume`."""
+        """Hold back all uploads until `resume`, except those that identify the archive."""
         self._paused = True
         self._in_doubt = self._waiting.keys() - {upload.name for upload in self.outgoing} - set(self._again)
 
     def resume(self) -> None:
-        """Hand out all objects again."""
+        """Release the uploads that `pause` held back."""
         self._paused = False
 
     def add(self, upload: Upload, stored: Callable[[float], None]) -> None:
-        """Store an object. stored: called with the time when it has arrived."""
+        """Queue an upload. `stored` is called with the current time once it has succeeded."""
         self._waiting[upload.name] = _Waiting(upload, stored)
         self._in_doubt.discard(upload.name)
         self.outgoing.append(upload)
 
     def drop(self, folder: str) -> None:
-        """Nobody needs the objects of this folder any more. Those that are on their way may arrive all the same."""
+        """Cancel the uploads under a prefix. Those in flight may still complete."""
         for name in [name for name in self._waiting if name.startswith(folder)]:
             del self._waiting[name]
         self.outgoing = [upload for upload in self.outgoing if upload.name in self._waiting]
         self._again = [name for name in self._again if name in self._waiting]
 
     def take(self) -> list[Upload]:
-        """What is to be stored now."""
+        """Remove and return the uploads to execute now."""
         taken, self.outgoing = self.outgoing, []
         if self.ended:
             return []
@@ -73,7 +77,7 @@ class Uploads:
         return taken
 
     def stored(self, name: str, now_ms: float) -> None:
-        """The store has the object, with these bytes."""
+        """Handle a successful upload."""
         self.trouble, self._failures = "", 0
         waiting = self._waiting.pop(name, None)
         if waiting is not None and name in self._in_doubt:
@@ -82,7 +86,7 @@ class Uploads:
             waiting.stored(now_ms)
 
     def failed(self, name: str, why: str, now_ms: float) -> None:
-        """The store did not take the object, or nobody knows whether it did. It is tried again."""
+        """Schedule a retry of an upload that failed or whose outcome is unknown."""
         if name not in self._waiting:
             return
         self.trouble = why
@@ -93,22 +97,26 @@ class Uploads:
             self._failures = min(self._failures + 1, 16)
 
     def taken_by_another(self, name: str) -> None:
-        """The store has other bytes under this name. So somebody else ships under the name of this node, and the archive would
-        mix two pasts. Bundles and files have the same bytes whoever writes them, so the one in the store is damaged.
+        """Handle a name that already exists in the store with different bytes.
+
+        Usually another process is shipping under this node's name, and continuing would mix two histories. Bundles and files
+        have the same bytes from every writer, so for them the stored object must be corrupt.
         """
-        if name == IDENTITY:  # another node was first
+        if name == IDENTITY:  # another node won the race
             self.stored(name, self._now_ms)
             return
         if name.startswith((CODE, FILES)):
-            self.failed(name, f"{name} is damaged in the store; delete it there, and it is stored again", self._now_ms)
+            self.failed(name, f"{name} is damaged in the store; delete it, and the node will upload it again", self._now_ms)
             return
         if name.startswith(NODES):
             self.end(EARLIER_CLUSTER)
         else:
-            self.end(f"{name} has other content, so a copy of this node's data directory is running: stop it")
+            self.end(
+                f"{name} already exists with different content, so a copy of this node's data directory is running: stop it"
+            )
 
     def end(self, why: str) -> None:
-        """Ship nothing more in this process."""
+        """Stop archiving for the lifetime of this process."""
         self.ended = why
         self._waiting.clear()
         self._again.clear()
@@ -116,7 +124,7 @@ class Uploads:
         self.deadline_ms = math.inf
 
     def tick(self, now_ms: float) -> None:
-        """Hand out again what failed."""
+        """Queue the failed uploads again when their backoff has expired."""
         self._now_ms = now_ms
         if now_ms >= self.deadline_ms:
             self.deadline_ms = math.inf

@@ -1,10 +1,10 @@
-"""Decides about the commands at which replicas have parked documents: the leader aborts one, or the replicas run it again.
+"""Decides the fate of the command of a parked document: either the leader aborts it, or the replicas retry it.
 
-A replica that has parked a document promises not to run the command, and asks the other replicas about it. If one has finished
-the command, that outcome stands. Otherwise the leader logs an abort. docs/internals/runaways.md describes the protocol.
+A replica that has parked a document promises not to run the command, and queries the other replicas. If any has finished the
+command, that outcome stands. Otherwise the leader logs an abort. docs/internals/runaways.md describes the protocol.
 
 Invariant: a command is aborted only if every replica that has led since it was logged has promised not to run it, so no client
-was told its outcome. If any other replica has not promised, the abort raises the document's epoch.
+has received its outcome. If any other replica has not promised, the abort increases the document's epoch.
 """
 
 from __future__ import annotations
@@ -33,10 +33,12 @@ ASK_AGAIN_MS = 500.0
 
 @dataclass(slots=True)
 class Inquiry:
-    """What one replica has learnt about one interrupted command.
+    """One replica's poll of its peers about an interrupted command, with the replies so far.
 
-    term: in which it has asked as the leader; 0 if it does not lead. since_ms, asked_ms: when it asked first and last.
-    final_at: see AbortReply. forced: the reason of an operator who accepts the loss of acknowledged commands.
+    term: the term in which it polled as the leader, or 0 if it is not the leader.
+    since_ms, asked_ms: the times of the first and the last query.
+    final_at: see `AbortReply`.
+    forced: the reason given by an operator who accepts the loss of acknowledged commands.
     """
 
     parked: Parked
@@ -50,9 +52,10 @@ class Inquiry:
 
 
 class Aborts:
-    """The inquiries of one node.
+    """One node's side of the protocol that aborts or retries the interrupted commands of parked documents.
 
-    news: the documents that were parked since the node last logged them. proposed: how many aborts it has proposed.
+    news: the documents that were parked since the node last logged them.
+    proposed: the number of aborts that this node has proposed.
     """
 
     def __init__(self, context: CoreContext) -> None:
@@ -62,7 +65,7 @@ class Aborts:
         self.proposed = 0
 
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
-        """Ask about the commands of a replica's parked documents, and decide what can be decided."""
+        """Query the peers about the commands of a replica's parked documents, and act on the replies so far."""
         known = self.inquiries.pop(replica.id, {})
         if not replica.cache.parked or not replica.health.may_vote or replica.health.damaged:
             return
@@ -82,7 +85,7 @@ class Aborts:
             self.inquiries[replica.id] = inquiries
 
     def awaited(self, replica: ShardReplica, document: DocumentId) -> list[NodeId]:
-        """The nodes without which this leader cannot abort a document's command, because they may have acknowledged it."""
+        """Return the nodes that block the abort of a document's command, because they may have acknowledged it."""
         inquiry = self.inquiries.get(replica.id, {}).get(document)
         if inquiry is None:
             return []
@@ -90,17 +93,17 @@ class Aborts:
         return sorted({members[each] for each in _without_promise(replica, inquiry) & _leaders_since(replica, inquiry.query)})
 
     def force(self, replica: ShardReplica, document: DocumentId, reason: str, now_ms: float) -> None:
-        """An operator's order to this leader: isolate a document's command although it may have been acknowledged."""
+        """Isolate a document's command on an operator's order, even though it may have been acknowledged."""
         inquiry = self.inquiries.get(replica.id, {}).get(document)
         if inquiry is not None:
             inquiry.forced = reason
             self._context.replica_changed(replica, now_ms)
 
     def on_query(self, node: NodeId, item: AbortQuery, now_ms: float) -> None:
-        """Tell another replica how far the one here is with a command, after a promise if its leader wants one."""
+        """Reply with the local replica's progress on a command, after promising not to run it if the leader asks for that."""
         query, turn = item.command, self._context.turn
         replica = self._context.replicas.get(query.shard)
-        if replica is None or replica.replica != query.receiver or replica.health.failed:  # its promise would not be written
+        if replica is None or replica.replica != query.receiver or replica.health.failed:  # its promise would not be durable
             return
         if query.wants_promise:
             self._promise(replica, query, item.cause)
@@ -111,7 +114,7 @@ class Aborts:
         (turn.send_when_durable if progress is Progress.PROMISED else turn.send_now)(node, reply)
 
     def on_reply(self, node: NodeId, item: AbortReply, now_ms: float) -> None:
-        """Record how far another replica is."""
+        """Record another replica's progress on a command."""
         reply = item.command
         replica = self._context.replicas.get(reply.shard)
         if replica is None or item.term != replica.raft.term:
@@ -139,7 +142,7 @@ class Aborts:
 
     def _ask(self, replica: ShardReplica, inquiry: Inquiry, now_ms: float) -> None:
         context, term = self._context, replica.raft.term if replica.leads else 0
-        if term != inquiry.term:  # a replica may have been released from its promise under another leader
+        if term != inquiry.term:  # a different leader may have released a replica from its promise
             inquiry.term, inquiry.since_ms, inquiry.replies = term, now_ms, {}
         elif now_ms - inquiry.asked_ms < ASK_AGAIN_MS:
             return
@@ -147,13 +150,14 @@ class Aborts:
         for member, node in members_since(replica, inquiry.query.index).items():
             if node != context.node and node in context.connected:
                 query = replace(inquiry.query, receiver=member, wants_promise=replica.leads)
-                context.turn.send_when_durable(node, AbortQuery(query, inquiry.parked.cause))  # its own promise comes first
+                # after its own promise is durable
+                context.turn.send_when_durable(node, AbortQuery(query, inquiry.parked.cause))
 
     def _decide(self, replica: ShardReplica, inquiry: Inquiry, now_ms: float) -> None:
         raft, parked, turn = replica.raft, inquiry.parked, self._context.turn
         if replica.isolations.has(*parked.command):
             return
-        # With an entry of its own term committed, a leader knows that no abort of an earlier leader can commit any more.
+        # Once a leader has committed an entry of its own term, no abort from an earlier leader can still commit.
         decides = replica.leads and raft.term_of(raft.commit_index) == raft.term
         is_final = inquiry.final_at is not None and inquiry.final_at <= raft.commit_index
         stands = is_final or (decides and Progress.APPLIED in inquiry.replies.values())
@@ -165,7 +169,7 @@ class Aborts:
             self._abort(replica, inquiry, now_ms)
 
     def _abort(self, replica: ShardReplica, inquiry: Inquiry, now_ms: float) -> None:
-        """Propose the abort if that is safe, and no further reply is likely."""
+        """Propose the abort if it is safe and no further reply is likely."""
         parked, query, context = inquiry.parked, inquiry.query, self._context
         assert parked.live is not None, "the document stands before the command"
         lacking, members = _without_promise(replica, inquiry), members_since(replica, query.index)
@@ -175,7 +179,7 @@ class Aborts:
             asked = [each for each in lacking - inquiry.replies.keys() if members[each] in context.connected]
             if (asked and now_ms - inquiry.since_ms < REPLY_MS) or lacking & _leaders_since(replica, query):
                 return
-            # A key with an epoch counts as deleted. A replica that has created the document is outvoted instead.
+            # A key with an epoch would count as deleted. A replica that did create the document is outvoted instead.
             creates = not parked.live.epoch and Trait.CREATES in KINDS[command_at(replica, parked.command).kind].traits
             entry = isolating_entry(replica, parked.live, query, "", unsafe=bool(lacking) and not creates, abort=parked.cause)
             self.proposed += 1
@@ -183,14 +187,15 @@ class Aborts:
 
 
 def _without_promise(replica: ShardReplica, inquiry: Inquiry) -> set[ReplicaId]:
-    """The replicas that have run the command, or still may."""
+    """Return the replicas that have run the command or still may."""
     replies = inquiry.replies | {replica.replica: progress_of(replica, inquiry.query)}
     return {each for each in members_since(replica, inquiry.query.index) if replies.get(each) is not Progress.PROMISED}
 
 
 def _leaders_since(replica: ShardReplica, query: HaltQuery) -> set[ReplicaId]:
-    """The replicas that may have told a client the outcome of a command: the leaders of its term and of later terms in the log.
-    All members, if this replica has not seen who led one of them.
+    """Return the replicas that may have sent a command's outcome to a client: the leaders of its term and all later ones.
+
+    Returns all members if this replica does not know the leader of one of those terms.
     """
     raft, recent = replica.raft, replica.recent_leaders
     seen = dict(zip(recent[::2], map(ReplicaId, recent[1::2]), strict=True))

@@ -1,12 +1,12 @@
-"""Gives a replica of a shard without a quorum what only the archive has, before a recovery makes it the only voter.
+"""Loads archived data into a replica of a shard without a quorum, before a recovery makes that replica the only voter.
 
-A base arrives like a snapshot: in the next generation of records, so the replica keeps its old state until the base is
-complete. Its configuration then names a lost node as the only voter, so that it can do nothing alone. A base alone may have
-less than a survivor. In that case the entries after it are staged in memory first, and one batch installs both.
+A base is installed like a snapshot: into the next generation of checkpoints, so the replica keeps its old state until the base
+is complete. Its configuration then names a lost node as the only voter, so the replica cannot act on its own. If the base alone
+is older than a survivor, the entries after it are first staged in memory, and one batch installs both.
 
-Entries arrive as if a lost leader had sent them, but are not marked as committed. They are applied after the recovery. So a
-split among them finds this replica to be a survivor and keeps the documents that leave, and missing code does not hold up the
-command.
+Entries are appended as if a lost leader had sent them, but are not marked as committed, and are applied only after the
+recovery. A split among them therefore sees that this replica is a survivor and keeps the departing documents, and missing code
+does not block the recovery command.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ from cluster.storage.history import erase_history
 
 @dataclass(frozen=True, slots=True)
 class BasePoint:
-    """Where a base stands: see `cluster.archive.bases.BaseEnd`. staged: how many entries are installed with it."""
+    """The log position and lineage of a base that is being installed. See `cluster.archive.bases.BaseEnd`.
+
+    staged: the number of entries that are installed together with the base.
+    """
 
     index: LogIndex
     term: Term
@@ -51,7 +54,10 @@ class BasePoint:
 
 @dataclass(slots=True)
 class _Staged:
-    """The entries after a base that a replica is receiving. lines: those that begin among them, by their forks."""
+    """The log entries that are buffered in memory until a replica's incoming base is installed.
+
+    lines: the timelines that begin within these entries, by fork index.
+    """
 
     replica: ShardReplica
     runs: list[Run] = field(default_factory=list)
@@ -59,7 +65,10 @@ class _Staged:
 
 
 class ArchivedReplicas:
-    """Every method raises QuorumStands, and changes nothing, if the shard has a majority without the barred nodes."""
+    """The receiver that installs archived bases and log entries into this node's replicas during a quorum recovery.
+
+    Its methods raise QuorumStands, and change nothing, if the shard has a majority without the fenced nodes.
+    """
 
     def __init__(
         self,
@@ -75,16 +84,17 @@ class ArchivedReplicas:
         self._recovery = recovery
         self._survivors = survivors
         self._proven: dict[ShardId, tuple[ShardReplica, LogIndex]] = {}
-        """Up to which entry the log of a replica is known to equal the archive's."""
+        """The index up to which each replica's log is known to match the archive."""
         self._staged: dict[ShardId, _Staged] = {}
 
     def begin(self, order: ShardRecovery, continuation: Continuation, now_ms: float) -> None:
-        """Prepare for the records of a base, and create a replica if there is none. Raises StaleConfiguration if this node
-        cannot create it now, or has more than the base and the entries after it.
+        """Prepare to receive the checkpoints of a base, creating a replica if there is none.
+
+        Raises StaleConfiguration if this node cannot create the replica yet, or has newer data than the base and its entries.
         """
         context = self._context
         if not context.barred:
-            raise InvalidRequest("no node is barred here, so no shard has lost its majority")
+            raise InvalidRequest("cannot install a base: no node is fenced here, so no shard has lost its quorum")
         self._survivors.check_covered([continuation])
         if order.shard not in context.replicas and order.shard not in self._held.reopening:
             shard = Shard(order.shard, order.start, order.end, 1, ())
@@ -99,20 +109,21 @@ class ArchivedReplicas:
         self._staged[order.shard] = _Staged(replica)
 
     def write(self, order: ShardRecovery, records: list[Piece], now_ms: float) -> None:
-        """Store the next records of the base. Raises InvalidName unless they follow the earlier ones."""
+        """Store the next checkpoints of the base. Raises InvalidName unless they sort after the earlier ones."""
         self._receiving(order, now_ms).stored.write(records, LogIndex(0), self._context.turn)
 
     def stage(self, shard: ShardId, run: Run, line: int) -> None:
-        """Keep the next entries after the base until it is installed. line: see `append`. Raises StaleConfiguration."""
+        """Buffer the next entries until the base is installed. For `line`, see `append`. Raises StaleConfiguration."""
         staged = self._staged_for(shard)
         staged.runs.append(run)
         if line:
             staged.lines[run.first_index] = line
 
     def install(self, order: ShardRecovery, continuation: Continuation, base: BasePoint, now_ms: float) -> None:
-        """Replace the replica's state, log and history by the base and the staged entries. It is opened again after the next
-        write. Raises StaleConfiguration, and changes nothing, unless exactly these entries were staged, and the replica has no
-        more than `continuation`.
+        """Replace the replica's state, log and history with the base and the staged entries. It reopens after the next write.
+
+        Raises StaleConfiguration, and changes nothing, if the staged entries do not match `base` or the replica has newer data
+        than `continuation`.
         """
         replica, turn, held = self._receiving(order, now_ms), self._context.turn, self._held
         self._survivors.check_covered([continuation])
@@ -126,7 +137,7 @@ class ArchivedReplicas:
         del self._staged[order.shard]
         replica.stored.write([], base.through, turn)
         held.stop(order.shard)
-        erase_history(order.shard, turn.batch)  # it may be of another line, or have documents that were erased since
+        erase_history(order.shard, turn.batch)  # it may be from another timeline, or contain since-erased documents
         meta = SnapshotMeta(base.index, base.term, configuration, base.index)
         replica.stored.switch(meta, ShardMetadata(base.time_ms), applied=LogIndex(0), resets_log=True, turn=turn)
         replica.stored.note_damage("", turn.batch)
@@ -139,19 +150,23 @@ class ArchivedReplicas:
     def append(
         self, shard: ShardId, recovered: LogIndex, run: Run, now_ms: float, vacated: tuple[NodeId, ...] = (), line: int = 0
     ) -> None:
-        """Append committed entries from the archive. Those that the replica has already stay, and others in their places go.
+        """Append committed entries from the archive. Matching entries are kept, and conflicting ones are replaced.
 
-        recovered: the entry at which the shard was last recovered before these. line: if not 0, the first entry begins this
-        line. Raises NoReplica, and StaleConfiguration if the entries do not follow what is here.
+        recovered: the index of the shard's last fork before these entries.
+        line: if not 0, the timeline that begins at the first entry.
+
+        Raises NoReplica, and StaleConfiguration if the entries do not follow the local log.
         """
         replica = self._replica(shard, vacated, now_ms)
         raft = replica.raft
         proven_of, proven = self._proven.get(shard, (None, LogIndex(0)))
         known = max(raft.commit_index, proven) if proven_of is replica else raft.commit_index
         if known < run.first_index <= raft.last_index and raft.term_of(run.first_index) == run.term:
-            known = run.first_index  # two logs that share an entry are equal up to there
+            known = run.first_index  # Raft's Log Matching Property
         if recovered != raft.configuration.lineage.fork or run.first_index > known + 1:
-            raise StaleConfiguration(f"shard {shard} is known up to {known}: these entries do not follow", index=known)
+            raise StaleConfiguration(
+                f"the entries do not follow entry {known}, the last known entry of shard {shard}", index=known
+            )
         if line:
             _, run = _forked(raft.configuration, run, line)
         if known < run.last_index:
@@ -167,13 +182,13 @@ class ArchivedReplicas:
     def _staged_for(self, shard: ShardId) -> _Staged:
         staged = self._staged.get(shard)
         if staged is None or staged.replica is not self._context.replicas.get(shard):
-            raise StaleConfiguration(f"node {self._context.node} receives no base of shard {shard}")
+            raise StaleConfiguration(f"node {self._context.node} is not receiving a base of shard {shard}")
         return staged
 
     def _receiving(self, order: ShardRecovery, now_ms: float) -> ShardReplica:
         replica = self._replica(order.shard, order.vacated, now_ms)
         if replica.stored.partial is None:
-            raise StaleConfiguration(f"node {replica.node} receives no base of shard {order.shard}")
+            raise StaleConfiguration(f"node {replica.node} is not receiving a base of shard {order.shard}")
         return replica
 
     def _replica(self, shard: ShardId, vacated: tuple[NodeId, ...], now_ms: float) -> ShardReplica:
@@ -186,7 +201,7 @@ class ArchivedReplicas:
 
 
 def _following(base: BasePoint, staged: _Staged, configuration: Configuration) -> list[Run]:
-    """The staged entries as the log stores them. Raises StaleConfiguration unless they are those that follow the base."""
+    """Return the staged entries in their stored form. Raises StaleConfiguration unless they exactly follow the base."""
     runs, index, term = [], base.index, base.term
     for run in staged.runs:
         if run.first_index != index + 1 or run.term < term:
@@ -201,7 +216,7 @@ def _following(base: BasePoint, staged: _Staged, configuration: Configuration) -
 
 
 def _forked(before: Configuration, run: Run, line: int) -> tuple[Configuration, Run]:
-    """The configuration that begins a line at the first of these entries, and the entries with it in that place."""
+    """Return the configuration that begins a timeline at the first index of `run`, and the run with it at that index."""
     lineage = before.lineage.forked(run.first_index, line)
     after = replace(before, recovered=lineage.forks, lines=lineage.lines)
     return after, replace(run, payloads=[encode(after), *run.payloads[1:]])

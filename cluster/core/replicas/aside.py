@@ -1,10 +1,10 @@
-"""Moves a reserve out of the way of a new replica of its shard, and back if a second recovery needs it.
+"""Sets a reserve aside to make way for a new replica of its shard, and moves it back if a second recovery needs it.
 
-A node stores one log per shard id. So before it accepts an invitation, it copies the reserve to a key space of its own
-(`keys.aside`), a slice in each turn. One batch then erases the original and records that the copy is the reserve. The way back
-is the same. A node that restarts meanwhile begins the copy again.
+A node stores one log per shard id. Before it accepts an invitation, it therefore copies the reserve to a separate key space
+(`keys.aside`), one slice per turn. A single batch then erases the original and records that the copy is the reserve. Moving it
+back works the same way. If the node restarts during a copy, the copy starts again.
 
-Invariant: the records on disk always name one complete copy of the reserve.
+Invariant: the records on disk always refer to one complete copy of the reserve.
 """
 
 from __future__ import annotations
@@ -30,8 +30,9 @@ CopyShard = Callable[[ShardId, ShardId], Iterator[Batch]]
 
 
 class ReservesAside:
-    """The reserves of one node that are set aside, or on their way. It must be the first part of a turn: reads see only what
-    is written.
+    """A background task that moves a node's reserves to a separate key space and back.
+
+    It must run first in each turn, because its reads see only data that has been written.
     """
 
     def __init__(
@@ -48,19 +49,19 @@ class ReservesAside:
         self._moving: dict[ShardId, Iterator[Batch] | None] = {
             shard: None for shard, each in held.aside.items() if each.phase is not Phase.ASIDE
         }
-        """The remaining slices of each copy; None before the first one."""
+        """The remaining slices of each copy; None before the first slice."""
         self._salvages: dict[ShardId, Salvage | Unsalvageable] = {}
         self.busy = bool(self._moving)
         self.deadline_ms = math.inf
 
     def set_aside(self, shard: ShardId) -> None:
-        """Begin to move a reserve, in place of any earlier one. It stays usable where it is until the copy is complete."""
+        """Start to set a reserve aside, replacing any earlier one. It stays usable in place until the copy is complete."""
         if shard not in self._moving:
             self._salvages.pop(shard, None)
             self._begin(Aside(self._held.reserves[shard], Phase.LEAVING))
 
     def put_back(self, shard: ShardId) -> None:
-        """Erase what has taken the place of a reserve, and begin to move the reserve back."""
+        """Erase the replica that took a reserve's place, and start to move the reserve back."""
         if shard in self._moving:
             return
         if shard in self._replicas:
@@ -70,11 +71,11 @@ class ReservesAside:
         self._begin(replace(self._held.aside[shard], phase=Phase.RETURNING))
 
     def is_returning(self, shard: ShardId) -> bool:
-        """Whether the keys of a shard have a part of its reserve, so that no replica may be created."""
+        """Whether a reserve is being copied back to the shard's keys, in which case no replica may be created."""
         return shard in self._moving and self._held.aside[shard].phase is Phase.RETURNING
 
     def salvage(self, shard: ShardId) -> Salvage | Unsalvageable | None:
-        """What a recovery can make of the reserve; None unless it is set aside. It must be put back before it is written."""
+        """Return the recoverable state of a reserve that is set aside, or None. Move it back before writing that state."""
         aside = self._held.aside.get(shard)
         if aside is None or aside.phase is Phase.LEAVING:
             return None
@@ -83,11 +84,11 @@ class ReservesAside:
         return self._salvages[shard]
 
     def found_unreadable(self, shard: ShardId, why: str) -> None:
-        """Note that a reserve is damaged, so that no recovery continues from it."""
+        """Mark a reserve as corrupt, so that no recovery continues from it."""
         self._salvages[shard] = Unsalvageable(why, 0, LogIndex(0))
 
     def erase(self, shard: ShardId) -> None:
-        """Erase what is set aside of a shard."""
+        """Erase the copy of a shard that is set aside."""
         erase_stored(keys.aside(shard), self._turn.batch)
         node_metadata.forget_aside(self._turn.batch, shard)
         del self._held.aside[shard]
@@ -100,7 +101,7 @@ class ReservesAside:
             self.erase(shard)
         self.busy = bool(self._moving) and not self._files.no_room
         if self.busy:
-            shard = next(filter(self.is_returning, self._moving), next(iter(self._moving)))  # an operator waits for those
+            shard = next(filter(self.is_returning, self._moving), next(iter(self._moving)))  # an operator is waiting for these
             try:
                 self._step(shard)
             except StorageDamaged as error:
@@ -129,7 +130,10 @@ class ReservesAside:
             self._rest(shard)
 
     def _give_up(self, shard: ShardId, why: str) -> None:
-        """The engine cannot read the reserve. One that was leaving must not keep the shard from getting a second copy."""
+        """Abandon the move of an unreadable reserve.
+
+        One that was leaving is erased, so that the shard can get a second copy.
+        """
         if self.is_returning(shard):
             self._rest(shard)
             self.found_unreadable(shard, why)
@@ -138,7 +142,7 @@ class ReservesAside:
             self.erase(shard)
 
     def _rest(self, shard: ShardId) -> None:
-        """Leave the reserve only under the keys that are set aside."""
+        """Erase the data under the shard's own keys, leaving only the copy that is set aside."""
         del self._moving[shard]
         self._held.erase_reserve(shard)
         self._save(replace(self._held.aside[shard], phase=Phase.ASIDE))

@@ -1,9 +1,9 @@
-"""Contains an unexpected exception in a replica: that replica stops, and the other shards of the node go on.
+"""Contains an unexpected exception in a replica: that replica stops, and the node's other shards continue.
 
-The state of such a replica is unknown, so it is treated as if it had crashed. Its incomplete writes and its unsent messages are
-dropped, it forgets its documents, and clients that wait are told to ask again. A restart opens it from the disk.
+The replica's state is unknown, so it is treated as if it had crashed. Its incomplete writes and unsent messages are dropped,
+its cached documents are discarded, and waiting clients receive a retryable error. A restart opens it again from disk.
 
-Invariant: nothing that a replica does after the exception is written, and it takes no part in Raft.
+Invariant: nothing that a replica does after the exception is written, and it no longer participates in Raft.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from cluster.storage.engine import Batch
 
 
 class ReplicaFailures:
-    """The failed replicas of one node, and the reports of all its halts.
+    """The fault boundary around a node's replicas. It stops those that raise an exception, and reports every halt.
 
-    forget: has the parts of the node drop what they hold for a replica, including its unsent messages.
+    forget: makes the node's other components drop their state for a replica, including its unsent messages.
     """
 
     def __init__(self, context: CoreContext, forget: Callable[[ShardReplica], None]) -> None:
@@ -34,15 +34,15 @@ class ReplicaFailures:
         self._forget = forget
         self.failed: dict[ShardId, ShardReplica] = {}
         self._kept: dict[ShardId, int] = {}
-        """For replicas that have failed in this turn, how many operations of its batch came before that."""
+        """For each replica that failed in this turn, the number of batch operations that preceded the failure."""
         self._reported: dict[ShardId, str] = {}
 
     @contextmanager
     def work_for(self, replica: ShardReplica) -> Iterator[None]:
-        """Contain an exception in a block that changes only this replica. The code after the block runs in either case.
+        """Contain any exception in a block that changes only this replica. The code after the block runs in either case.
 
-        The turn's batch must be consistent when the block begins: an exception drops only the writes that follow. The writes
-        of a finished block stay, even if a block around it fails later.
+        The turn's batch must be consistent when the block starts, because an exception drops only the later writes. The writes
+        of a finished block are kept, even if an enclosing block fails later.
         """
         self._turn.complete = len(self._turn.batch.operations)
         try:
@@ -52,14 +52,15 @@ class ReplicaFailures:
         self._turn.complete = len(self._turn.batch.operations)
 
     def contain(self, replica: ShardReplica, error: Exception) -> None:
-        """Stop a replica that has raised, or raise the error if it concerns the node. The caller has set
-        `ReadyBuilder.complete`
-        before it called the replica. Only the first exception of a replica is reported: later ones follow from it.
+        """Stop a replica that raised `error`, or raise it again if it concerns the whole node.
+
+        The caller must have set `ReadyBuilder.complete` before it called the replica. Only a replica's first exception is
+        reported, because later ones are its consequences.
         """
         reporter, turn = self._containment.admit(error), self._turn
-        with self._containment.node_wide:  # a replica that is only half stopped may still acknowledge something
+        with self._containment.node_wide:  # a half-stopped replica might still acknowledge something
             if not replica.health.failed:
-                cause = f"an error in Moot: {type(error).__name__}"  # its text may quote a document
+                cause = f"an error in Moot: {type(error).__name__}"  # the error's text may quote a document
                 self._reported[replica.id] = cause
                 reporter.halted(replica.id, cause, error)
                 replica.health = replica.health.after(HealthEvent.EXCEPTION_RAISED, cause)
@@ -72,23 +73,23 @@ class ReplicaFailures:
     def _stop(self, replica: ShardReplica) -> None:
         turn = self._turn
         replica.resting = False
-        replica.interval_changed, replica.child = False, None  # the writes of such a split were just dropped
+        replica.interval_changed, replica.child = False, None  # the split's writes were just dropped
         replica.snapshots_wanted = []
         replica.split_staging = replica.cache.on_change = None
         self._forget(replica)
         replica.cache.discard()
         replica.request_tracker.abandon(turn)
-        turn.replies.pop(NOBODY, None)  # or the next replica would take them for its own
+        turn.replies.pop(NOBODY, None)  # otherwise the next replica would treat them as its own
         turn.replies.pop(ITSELF, None)
 
     def drop_writes(self) -> None:
-        """Take what failed replicas have written since then out of the turn's batch. Called before that is handed out."""
+        """Remove from the turn's batch everything that replicas wrote after they failed. Called before the batch is emitted."""
         self.failed = {shard: replica for shard, replica in self.failed.items() if self._replicas.get(shard) is replica}
         _drop_writes(self._turn.batch, lambda shard, place: shard in self.failed and place >= self._kept.get(shard, 0))
         self._kept.clear()
 
     def look_at(self, replica: ShardReplica) -> None:
-        """Report a halt once. Replicas that differ have reports of their own, and one that waits for code has not halted."""
+        """Report a halt once. Divergence is reported separately, and waiting for code is not a halt."""
         health = replica.health
         cause = health.failed or health.log_lost or health.damaged or health.halted
         if not cause:
@@ -99,7 +100,7 @@ class ReplicaFailures:
 
 
 def _drop_writes(batch: Batch, is_dropped: Callable[[ShardId, int], bool]) -> None:
-    """Drop operations by their shard and their place in the batch. Those of the node, such as bundles, stay."""
+    """Drop batch operations by shard and position. Node-level operations, such as bundle writes, are kept."""
     batch.operations[:] = [
         operation
         for place, operation in enumerate(batch.operations)

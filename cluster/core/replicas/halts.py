@@ -1,11 +1,12 @@
-"""Finds the remedy for replicas that have halted at a command, and isolates the command when an operator orders it.
+"""Finds the remedy for a replica that has halted at a command, and isolates the command on an operator's order.
 
-A halted replica asks the other replicas of its shard at each housekeeping. If one has applied the command, that outcome stands,
-and its snapshot rebuilds the halted replica. Otherwise an order collects their promises not to run the command; then the halted
-replica campaigns and proposes the isolation. docs/internals/halts.md describes the protocol.
+A halted replica queries the other replicas of its shard in each housekeeping round. If any has applied the command, that
+outcome stands, and its snapshot rebuilds the halted replica. Otherwise an operator's order collects their promises not to run
+the command, after which the halted replica campaigns and proposes the isolation. docs/internals/halts.md describes the
+protocol.
 
-Invariant: an isolation is proposed only if every replica that may have applied the command has promised not to, or if it raises
-the document's epoch and the operator has agreed to that.
+Invariant: an isolation is proposed only if every replica that might have applied the command has promised not to, or if it
+increases the document's epoch with the operator's consent.
 """
 
 from __future__ import annotations
@@ -43,30 +44,33 @@ from cluster.shard.model.entries import RULES
 from cluster.shard.replica import ShardReplica
 
 HALTS_PROTOCOL_VERSION = 4
-"""The first version of the peer protocol whose nodes answer a HaltQuery and apply isolation entries."""
+"""The first peer protocol version whose nodes respond to a `HaltQuery` and apply isolation entries."""
 REPLY_MS = 2_500.0
 """A replica that has not replied for this long counts as unreachable."""
 ORDER_MS = 20_000.0
-"""An order that has not led to a proposal in this time is dropped."""
+"""An order that has not led to a proposal within this time expires."""
 
 
 class Remedy(enum.StrEnum):
-    """What ends a halt at a command. The values appear in `Halted.kind` of admin.proto."""
+    """The action that is needed to resume a replica that halted at a command. Reported as `Halted.kind` in admin.proto."""
 
     ASKING = "asking"
-    """The other replicas are being asked."""
+    """The other replicas are still being queried."""
     REBUILD = "rebuilding"
     ISOLATE = "command"
     ISOLATING = "isolating"
     QUORUM = "quorum"
-    """Too few voters answer to commit an isolation."""
+    """Too few voters respond to commit an isolation."""
     SYSTEM = "system"
-    """No command of the system shard can be isolated: that would freeze the cluster's decisions."""
+    """A command of the system shard cannot be isolated, because that would freeze the cluster metadata."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Order:
-    """An order to isolate the command. unsafe: the operator accepts the loss of acknowledged commands."""
+    """An operator's pending order to isolate the command at which a replica has halted.
+
+    unsafe: whether the operator accepts the loss of acknowledged commands.
+    """
 
     reason: str
     unsafe: bool
@@ -75,7 +79,10 @@ class _Order:
 
 @dataclass(slots=True)
 class _Halt:
-    """One replica's halt at a command. replies: the newest of each other replica, with its time."""
+    """The state of one replica's halt at a command.
+
+    replies: the latest reply of each other replica, with its time.
+    """
 
     replica: ShardReplica
     query: HaltQuery
@@ -85,7 +92,7 @@ class _Halt:
 
     @property
     def lasts(self) -> bool:
-        """Whether the replica is still halted at this command, or is about to try it again."""
+        """Whether the replica is still halted at this command, or is about to retry it."""
         return self.replica.next_index == self.query.index and self.replica.health.suspected_offset in (self.query.offset, None)
 
     @property
@@ -94,7 +101,7 @@ class _Halt:
         return members_since(self.replica, self.query.index)
 
     def survey(self, now_ms: float) -> dict[ReplicaId, Progress | None]:
-        """The progress of each member; None for one that is unreachable. A promise is durable, so it does not expire."""
+        """Return each member's progress, or None if it is unreachable. A promise is durable, so it does not expire."""
         known = {
             member: progress
             for member, (progress, at_ms) in self.replies.items()
@@ -104,13 +111,16 @@ class _Halt:
         return {member: known.get(member) for member in self.members}
 
     def nodes_with(self, now_ms: float, *wanted: Progress | None) -> list[NodeId]:
-        """The nodes of the members with such progress."""
+        """Return the nodes of the members whose progress is one of `wanted`."""
         members = self.members
         return sorted({members[member] for member, progress in self.survey(now_ms).items() if progress in wanted})
 
 
 class Halts:
-    """The halts at commands on one node. knows_halts: whether a connected peer speaks HALTS_PROTOCOL_VERSION."""
+    """One node's side of the protocol that resumes replicas that have halted at a command.
+
+    knows_halts: whether a connected peer supports HALTS_PROTOCOL_VERSION.
+    """
 
     def __init__(self, context: CoreContext) -> None:
         self._context = context
@@ -119,13 +129,13 @@ class Halts:
 
     @property
     def old_peers(self) -> list[NodeId]:
-        """The connected peers of releases that cannot apply an isolation entry."""
+        """The connected peers whose release cannot apply an isolation entry."""
         return [node for node in self._context.peers if node in self._context.connected and not self.knows_halts(node)]
 
     # -- operators ---------------------------------------------------------------------------------------------------
 
     def remedy(self, replica: ShardReplica, now_ms: float) -> Remedy:
-        """What ends the halt of a replica that has halted at a command."""
+        """Return the remedy for a replica that has halted at a command."""
         halt = self._halt_of(replica)
         if halt is None:
             return Remedy.ASKING
@@ -148,17 +158,19 @@ class Halts:
         """Raise CommandApplied, IsolationUnsafe, Unavailable or InvalidRequest unless `isolate` can be ordered here."""
         remedy, halt = self.remedy(replica, now_ms), self._halt_of(replica)
         if halt is None or remedy is Remedy.ASKING:
-            raise Unavailable(f"the other replicas of shard {replica.id} are being asked", retry_after_ms=500)
+            raise Unavailable(f"the other replicas of shard {replica.id} have not replied yet", retry_after_ms=500)
         query = halt.query
         if applied := halt.nodes_with(now_ms, Progress.APPLIED):
-            raise CommandApplied(f"entry {query.index} is applied on {', '.join(applied)}, which rebuilds the halted replicas")
+            raise CommandApplied(f"entry {query.index} is applied on {', '.join(applied)}, so the halted replicas are rebuilt")
         if remedy is Remedy.REBUILD:
-            raise InvalidRequest(f"the replica of shard {replica.id} on {replica.node} does not vote; ask a voter")
+            raise InvalidRequest(
+                f"the replica of shard {replica.id} on {replica.node} is not a voter; send the request to a voter"
+            )
         silent, unusable = halt.nodes_with(now_ms, None), halt.nodes_with(now_ms, Progress.UNUSABLE)
         if remedy is Remedy.QUORUM:
             raise Unavailable(f"shard {replica.id} has no majority without {', '.join(silent)}")
         if (silent or unusable) and not unsafe:
-            causes = [f"{node} does not answer, and may have applied the command" for node in silent]
+            causes = [f"{node} does not respond and may have applied the command" for node in silent]
             causes += [f"{node} may have applied the command, and cannot rebuild the other replicas" for node in unusable]
             raise IsolationUnsafe(
                 f"{'; '.join(causes)}. Isolation would lose the command and all later commands of {query.space}/{query.key}, "
@@ -167,7 +179,7 @@ class Halts:
             )
 
     def isolate(self, replica: ShardReplica, reason: str, now_ms: float, *, unsafe: bool) -> None:
-        """Order the isolation of the command at which a replica has halted. It begins with the next housekeeping."""
+        """Order the isolation of the command at which a replica has halted. It starts in the next housekeeping round."""
         halt = self._halt_of(replica)
         if halt is not None:
             halt.order = _Order(reason, unsafe, now_ms + ORDER_MS)
@@ -175,7 +187,7 @@ class Halts:
     # -- the protocol ------------------------------------------------------------------------------------------------
 
     def look_after(self, replica: ShardReplica, now_ms: float) -> None:
-        """Query the other replicas if this one has halted at a command. Called at its housekeeping."""
+        """Query the other replicas if this one has halted at a command. Called in each housekeeping round."""
         self._follow_split(replica, now_ms)
         halt = self._halt_of(replica) or self._begin(replica, now_ms)
         if halt is None:
@@ -185,15 +197,15 @@ class Halts:
         wants_promise = halt.order is not None and RULES[context.metadata.semantics].isolates
         if wants_promise:
             self._promise(replica, halt.query)
-        send = context.turn.send_when_durable if wants_promise else context.turn.send_now  # its own promise comes first
+        send = context.turn.send_when_durable if wants_promise else context.turn.send_now  # after its own promise is durable
         for member, node in halt.members.items():
             if node != context.node and node in context.connected and self.knows_halts(node):
                 send(node, replace(halt.query, receiver=member, wants_promise=wants_promise))
 
     def on_query(self, node: NodeId, item: HaltQuery, now_ms: float) -> None:
-        """Tell a halted replica how far the replica here is, after a promise if it wants one."""
+        """Reply to a halted replica with the local replica's progress, after promising not to run the command if asked to."""
         replica = self._context.replicas.get(item.shard)
-        if replica is None or replica.replica != item.receiver or replica.health.failed:  # its promise would not be written
+        if replica is None or replica.replica != item.receiver or replica.health.failed:  # its promise would not be durable
             return
         if item.wants_promise:
             self._promise(replica, item)
@@ -204,7 +216,7 @@ class Halts:
             self._context.turn.send_now(node, reply)
 
     def on_reply(self, node: NodeId, item: HaltReply, now_ms: float) -> None:
-        """Record how far another replica is."""
+        """Record another replica's progress on the command."""
         replica = self._context.replicas.get(item.shard)
         halt = None if replica is None else self._halt_of(replica)
         if halt is None or (item.index, item.offset) != (halt.query.index, halt.query.offset):
@@ -215,7 +227,7 @@ class Halts:
             self._context.replica_changed(halt.replica, now_ms)
 
     def advance(self, replica: ShardReplica, now_ms: float) -> None:
-        """Carry out an order as far as the replies allow: drop it, let the replica campaign, or propose the isolation."""
+        """Advance an order as far as the replies allow: drop it, let the replica campaign, or propose the isolation."""
         halt = self._halt_of(replica)
         replica.isolation_ready = False
         if halt is None or halt.order is None or replica.health.suspected_offset is None:
@@ -230,12 +242,12 @@ class Halts:
             return
         replica.isolation_ready = True
         if replica.leads and replica.applied + 1 == query.index:
-            with suppress(ApplyHalted, CodeMissing, StorageDamaged):  # the order expires if this lasts
+            with suppress(ApplyHalted, CodeMissing, StorageDamaged):  # the order expires if this persists
                 entry = isolating_entry(replica, replica.cache.get(query.space, query.key), query, order.reason, unsafe=unsafe)
                 replica.handle(Propose([entry]), now_ms, self._context.turn)
 
     def _halt_of(self, replica: ShardReplica) -> _Halt | None:
-        """What is known about a replica's present halt; None before its first housekeeping."""
+        """Return the state of a replica's current halt, or None before its first housekeeping round."""
         halt = self._halts.get(replica.id)
         if halt is not None and not (halt.replica is replica and halt.lasts):
             del self._halts[replica.id]
@@ -260,7 +272,9 @@ class Halts:
             replica.isolations.promise(Promise(query.index, query.term, query.offset), self._context.turn.batch)
 
     def _follow_split(self, replica: ShardReplica, now_ms: float) -> None:
-        """A replica that ran an isolated command may have passed the document on to the new shard of a split."""
+        """Apply an unsafe isolation to the child shard, if the replica ran the command and then passed the document on in a
+        split.
+        """
         isolation = replica.isolations.newest
         if isolation is None or not isolation.epoch or replica.cache.owns(isolation.space, isolation.key):
             return

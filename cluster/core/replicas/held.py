@@ -1,6 +1,6 @@
-"""What this node holds of its replicas: the one that runs, its data on disk, and the durable record of which replica it is.
+"""The registry of this node's replicas: the running replica, its data on disk, and the durable record of its identity.
 
-`ReplicaLifecycle`, `LostLogs`, `Reserves` and `QuorumRecovery` change all of this through `HeldReplicas`.
+`ReplicaLifecycle`, `LostLogs`, `Reserves` and `QuorumRecovery` change all three through `HeldReplicas`.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from cluster.shardmap.map import Shard
 
 
 class HeldReplicas:
-    """Records, stops and erases the replicas of one node.
+    """The registry of one node's replicas, which records, stops and erases them.
 
-    records: what is durable about each shard of which this node holds a replica, or has held one.
-    aside: the reserves that make way for new replicas. `ReservesAside` changes this.
-    open: opens the replica that a record describes, from what is on disk.
+    records: the durable record of each shard of which this node has, or once had, a replica.
+    aside: the reserves that are set aside for new replicas, managed by `ReservesAside`.
+    open: opens the replica that a record describes from disk.
     """
 
     def __init__(
@@ -55,25 +55,25 @@ class HeldReplicas:
         self.aside = aside
         self.open = open_held
         self.lost: dict[ShardId, Held] = {}
-        """The records of shards whose replica here lost its log, until another replica votes in its place."""
+        """The records of replicas that lost their logs, until a replacement becomes a voter."""
         self.reserves: dict[ShardId, Held] = {}
-        """The records of replicas that a recovery has removed, and whose data are kept."""
+        """The records of replicas that a recovery removed and whose data is kept."""
         self.unnamed: dict[ShardId, None] = {}
-        """Replicas that run here although the shard map does not name them. They may have been removed."""
+        """The running replicas that the shard map does not list. They may have been removed."""
         self.erased_at: dict[ShardId, int] = {}
-        """For each erased replica, the newest batch that was handed out then. Its data are on disk until a later batch is."""
+        """For each erased replica, the last batch emitted before the erasure. Its data stays on disk until a later batch."""
         self.opening: dict[ShardId, Child] = {}
-        """New shards that a split has created here. They are opened in the next turn."""
+        """The child shards that a split has created here. They are opened in the next turn."""
         self.reopening: dict[ShardId, int] = {}
-        """Stopped replicas, each with the newest batch that was handed out at that time. They are opened again after a later
-        one: it has their changes.
+        """The stopped replicas to reopen, each with the last batch emitted before it stopped. A replica reopens after a later
+        batch, which contains its changes.
         """
         for shard, record in records.items():
             self._liveness.floor_term(shard, record.term)
             self._index(record)
 
     def save(self, record: Held) -> None:
-        """Replace a shard's record, durably with this turn's batch."""
+        """Replace a shard's record. The change becomes durable with this turn's batch."""
         self.records[record.shard.shard] = record
         self._index(record)
         node_metadata.remember_held(self._turn.batch, record)
@@ -88,11 +88,11 @@ class HeldReplicas:
 
     @property
     def reserved(self) -> list[Shard]:
-        """The shards of which this node has a reserve, in place or set aside, with the ranges that the reserves have."""
+        """The shards of which this node has a reserve, in place or set aside, with the reserves' hash ranges."""
         return [each.shard for each in (*[each.reserve for each in self.aside.values()], *self.reserves.values())]
 
     def has_unsettled(self) -> bool:
-        """Whether this disk may have documents or entries that the records of the running replicas do not show."""
+        """Whether this disk may hold documents or entries that the checkpoints of the running replicas do not reflect."""
         if self.lost or self.reserves or self.aside:
             return True
         if any(record.replica and shard not in self._replicas for shard, record in self.records.items()):
@@ -100,14 +100,16 @@ class HeldReplicas:
         return any(map(is_unsettled, self._replicas.values()))
 
     def split_will_create(self, shard: Shard) -> bool:
-        """Whether a replica of another shard here still owns the beginning of this one. That shard's log then has the entry
-        that splits it, and applying the entry creates the replica.
+        """Whether a local replica of another shard still owns the start of this shard's range.
+
+        That shard's log then contains the split, and applying it creates the replica.
         """
         return any(start < shard.start < end for start, end in self._intervals_beside(shard.shard))
 
     def without_split_off(self, shard: Shard) -> Shard:
-        """A shard as a peer knows it, without what has left it for shards that this node holds. A replica that begins so takes
-        those splits as passed, and does not create the new shards once more.
+        """Narrow a peer's description of a shard by the ranges that have been split off to shards on this node.
+
+        A replica that starts with this range treats those splits as done, and does not create the children again.
         """
         starts = [start for start, _ in self._intervals_beside(shard.shard)]
         starts += [each.start for each in self.reserved]
@@ -115,14 +117,14 @@ class HeldReplicas:
         return replace(shard, end=min(inside, default=shard.end))
 
     def _intervals_beside(self, shard: ShardId) -> list[Interval]:
-        """What the replicas of other shards here own."""
-        failed = [each for each, replica in self._replicas.items() if replica.health.failed]  # its memory may be ahead
+        """Return the hash ranges of the local replicas of other shards."""
+        failed = [each for each, replica in self._replicas.items() if replica.health.failed]  # memory may be ahead of disk
         here = [replica.cache.interval for each, replica in self._replicas.items() if each != shard and each not in failed]
         closed = [self.records[each].shard for each in (*self.opening, *self.reopening, *failed) if each != shard]
         return here + [(each.start, each.end) for each in closed]
 
     def stop(self, shard: ShardId) -> None:
-        """End a replica. Its data stay on disk."""
+        """Stop a replica. Its data stays on disk."""
         self._replicas.pop(shard).stop(self._turn)
         self.unnamed.pop(shard, None)
         self._liveness.delist(shard)
@@ -130,7 +132,7 @@ class HeldReplicas:
         self.disconnect(shard)
 
     def remove(self, shard: ShardId, term: Term) -> None:
-        """End a replica and erase its data. Only its id is remembered, and a term that is at least `term`."""
+        """Stop a replica and erase its data. Only its id and a term of at least `term` are kept."""
         record = self.records[shard]
         floor = max(record.term, term, self._replicas[shard].raft.term)
         self.stop(shard)
@@ -139,17 +141,17 @@ class HeldReplicas:
         self._liveness.floor_term(shard, floor)
 
     def erase_reserve(self, shard: ShardId) -> None:
-        """Erase a reserve. Its id and its term are remembered."""
+        """Erase a reserve. Its id and term are kept."""
         self.erase(shard)
         record = self.records[shard]
         self.save(Held(record.shard, ReplicaId(0), record.highest, Configuration(()), record.term))
 
     def open_again(self, shard: ShardId) -> None:
-        """Have a stopped replica opened from the disk, when what this turn has changed is written."""
+        """Schedule a stopped replica to be reopened from disk once this turn's changes are written."""
         self.reopening[shard] = self._outbox.written
 
     def take_reopening(self) -> list[ShardId]:
-        """The stopped replicas that the caller has to open now."""
+        """Remove and return the stopped replicas that the caller must reopen now."""
         due = [shard for shard, written in self.reopening.items() if self._outbox.written > written]
         for shard in due:
             del self.reopening[shard]
@@ -162,13 +164,13 @@ class HeldReplicas:
         self._document_streams.forget(shard)
 
     def erase(self, shard: ShardId) -> None:
-        """Erase a shard's data, and what was copied of it for shards that are or will be split off."""
+        """Erase a shard's data, and any copies that it staged for child shards."""
         erase_stored(shard, self._turn.batch)
         was = self.records[shard].shard
         known = self._router.map
         children = [child.shard for child in known.starting_in(was.start + 1, was.end)]
         children += [split.child for split in known.state.splits if split.shard == shard]
-        # The data may be older than a split, so that another replica here is copying for one of these children.
+        # The data may predate a split, in which case another local replica may be staging one of these children.
         staged = {each.split_staging.split.child for each in self._replicas.values() if each.split_staging is not None}
         for child in children:
             if child not in self.records and child not in staged:
@@ -177,14 +179,14 @@ class HeldReplicas:
 
 
 def halted_at(replica: ShardReplica) -> LogIndex:
-    """The entry with the command that has halted a replica, if nothing else is wrong with it; otherwise 0."""
+    """Return the index of the command that halted a replica, or 0 if it has not halted or has any other fault."""
     health = replica.health
     has_halted = health.suspected_offset is not None and health.may_vote and not (health.damaged or health.diverged)
     return replica.next_index if has_halted else LogIndex(0)
 
 
 def is_unsettled(replica: ShardReplica) -> bool:
-    """Whether a replica's records cannot be trusted, or a recovery has given it entries that it has not applied yet."""
+    """Whether a replica's checkpoints are untrustworthy, or it has not yet applied the entries that a recovery gave it."""
     health, configuration = replica.health, replica.raft.configuration
     awaits_entries = configuration.loaded or max(replica.applied, replica.raft.snapshot.index) < configuration.lineage.fork
     return bool(health.failed or health.damaged) or awaits_entries

@@ -1,7 +1,7 @@
-"""Looks after the replicas of a node: sends them what they lack, compares their documents, and has them tidy up.
+"""Periodic maintenance of a node's replicas: snapshot and history transfers, divergence checks and cleanup.
 
-Housekeeping comes about once a second, for the replicas that did something since, and in slices of time. It has no deadline of
-its own, because heartbeats bring turns often enough.
+A round runs about once a second, in time slices, for the replicas that were active since the last round. It needs no deadline
+of its own, because heartbeats cause turns often enough.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ EVERY_MS = 1_000.0
 
 
 class Housekeeping:
-    """due_ms: when the next housekeeping begins."""
+    """The background task that runs the periodic maintenance of a node's replicas.
+
+    due_ms: when the next round starts.
+    """
 
     def __init__(
         self,
@@ -53,16 +56,16 @@ class Housekeeping:
 
     @property
     def busy(self) -> bool:
-        """See Part."""
+        """Whether replicas remain in the current round."""
         return bool(self._context.schedule.untidy)
 
     @property
     def deadline_ms(self) -> float:
-        """See Part."""
+        """When a transfer or a divergence check next has work to do."""
         return min(self._transfers.deadline_ms(self._now_ms), self._divergences.deadline_ms)
 
     def tick(self, now_ms: float) -> None:
-        """See Part."""
+        """Advance transfers and divergence checks, and start or continue a round."""
         self._now_ms = now_ms
         context = self._context
         moved = self._transfers.tick(now_ms, context.turn, context.work_for)
@@ -79,7 +82,7 @@ class Housekeeping:
             self._tidy_up(now_ms)
 
     def _tidy_up(self, now_ms: float) -> None:
-        """Look after the replicas that did something since the last housekeeping, for one slice of time."""
+        """Maintain the replicas that were active since the last round, for one time slice."""
         context = self._context
         untidy, expired = context.schedule.untidy, context.slice()
         while untidy:
@@ -96,10 +99,10 @@ class Housekeeping:
                 return
 
     def _look_after(self, replica: ShardReplica, now_ms: float, expired: Callable[[], bool]) -> bool:
-        """The housekeeping of one replica. False if it stopped when `expired()`."""
+        """Maintain one replica. Returns False if the time slice expired first."""
         turn = self._context.turn
         if replica.wants_snapshot and replica.leader_node is None:
-            # It has no election timer, at which others find a sleeping leader again.
+            # It has no election timer, which is how other replicas rediscover a quiescent leader.
             replica.handle(LivenessChanged(), now_ms, turn)
         if replica.incomplete:
             self._transfers.look_after(replica, now_ms, turn)

@@ -1,10 +1,10 @@
-"""Finds replicas elsewhere that lack entries and do not get them, although their leader is here.
+"""Detects followers of this node's leaders that are behind and make no progress.
 
-A leader notices by itself when a follower's node is gone. It does not notice when the node answers heartbeats but does not take
-entries, for example because it does not understand a message. Then heartbeats keep the leader in office, and nothing is
-replicated. So once a second this compares how far each follower is. Nothing is sent for that.
+A leader notices when a follower's node is down. It does not notice a node that responds to heartbeats but accepts no entries,
+for example because it cannot decode a message. Heartbeats then keep the leader in place while nothing is replicated. This
+module therefore compares each follower's match index once a second, without sending any messages.
 
-Only shards that are awake are looked at: a leader does not fall asleep while a live follower lacks entries.
+Only awake shards are examined, because a leader does not become quiescent while a live follower is behind.
 """
 
 from __future__ import annotations
@@ -19,11 +19,15 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 from cluster.shard.replica import ShardReplica
 
 LAGGING_AFTER_MS: Final = 5_000.0
-"""A follower that lacks entries and takes none for this long is reported. A burst, a slow disk or a restart is over by then."""
+"""A follower that is behind and makes no progress for this long is reported. Bursts, disk stalls and restarts are shorter."""
 
 
 class Lagging(NamedTuple):
-    """A replica that lacks entries. last: the newest entry that it has. since_ms: when it stopped to take more."""
+    """A follower that is behind its leader and is making no progress.
+
+    last: the last index that it has.
+    since_ms: when it last made progress.
+    """
 
     shard: ShardId
     replica: ReplicaId
@@ -33,7 +37,7 @@ class Lagging(NamedTuple):
 
 
 class LaggingReplicas:
-    """Followers of this node's leaders that lacked entries when they were last looked at."""
+    """A monitor that detects stalled replication to the followers of this node's leaders."""
 
     def __init__(self, context: CoreContext, transfers: Transfers) -> None:
         self._replicas = context.replicas
@@ -41,12 +45,12 @@ class LaggingReplicas:
         self._transfers = transfers
         self._behind: dict[ShardId, dict[ReplicaId, Lagging]] = {}
         self._awake: set[ShardId] = set()
-        """The shards that were awake at the last look."""
+        """The shards that were awake at the last check."""
 
     def look(self, now_ms: float) -> None:
-        """Compare the followers of shards that are awake with how far they were the last time.
+        """Compare the progress of the followers of awake shards with the last check.
 
-        A shard that has fallen asleep is looked at once more. Nothing changes there until it wakes.
+        A shard that has become quiescent is checked once more. Nothing changes there until it wakes.
         """
         awake = set(self._schedule.awake)
         for shard in awake | self._awake:
@@ -76,17 +80,17 @@ class LaggingReplicas:
         return found
 
     def _gets_snapshot(self, replica: ShardReplica, follower: ReplicaId, now_ms: float) -> bool:
-        """Whether a follower needs a snapshot and will get it, because this node sends them one after the other."""
+        """Whether a follower is only waiting its turn for a snapshot, because this node sends them sequentially."""
         needs_one = replica.raft.only_snapshot_helps(follower)
         return needs_one and now_ms - self._transfers.taken_ms(now_ms) < LAGGING_AFTER_MS
 
     def found(self, now_ms: float) -> list[Lagging]:
-        """Those that have taken nothing for LAGGING_AFTER_MS, the longest first."""
+        """Return the followers that have made no progress for LAGGING_AFTER_MS, the longest stalled first."""
         known = [each for followers in self._behind.values() for each in followers.values()]
         found = [each for each in known if now_ms - each.since_ms >= LAGGING_AFTER_MS and self._lags_still(each)]
         return sorted(found, key=lambda each: (each.since_ms, each.shard, each.node))
 
     def _lags_still(self, known: Lagging) -> bool:
-        """Whether a follower is where it was at the last look. Its shard may have been awake for a moment since."""
+        """Whether a follower has not advanced since the last check. Its shard may have been awake briefly in between."""
         replica = self._replicas.get(known.shard)
         return replica is not None and replica.raft.behind.get(known.replica) == known.last

@@ -1,21 +1,21 @@
-"""Creates and removes the replicas of this node. Both are persisted before they take effect.
+"""Creates and removes this node's replicas. Both changes are persisted before they take effect.
 
-Creation. A shard's leader sends a new replica entries like any other. The node answers that it has no such replica; the leader
-invites it once the configuration with that replica is committed; then the node creates an empty replica. That replica knows no
-configuration, cannot campaign, and takes log or snapshot from the leader.
+Creation. A leader sends entries to a new replica as to any other. The node replies that it has no such replica. Once the
+configuration with that replica is committed, the leader sends an invitation (`InviteItem`), and the node creates an empty
+replica. That replica has no configuration, cannot campaign, and receives the log or a snapshot from the leader.
 
-A split creates the new shard's replicas too, one on each node of the old shard: each is stored with the batch that splits the
-old shard, and opened in the next turn, when that batch is written.
+A split also creates replicas: one of the child shard on each node of the parent. Each is stored in the batch that splits the
+parent, and is opened in the next turn, after that batch is written.
 
-Removal. Every node that knows a committed configuration without a replica tells that replica so, at once or when it next hears
-from it. The replica's data are erased, its id is remembered, and clients are redirected. A replica that misses the message
-asks, once a later shard map does not name it. If a recovery has removed it, its data stay for a while
+Removal. Any node that knows a committed configuration without a replica notifies that replica, either immediately or on its
+next message. The replica's data is erased, its id is remembered, and clients are redirected. A replica that misses the
+notification inquires once a later shard map omits it. If a recovery removed the replica, its data is kept for a while
 (`cluster.core.replicas.reserves`).
 
-Invariant: a replica id is never used again (trap 12). Per shard the highest id that this node ever held is durable, and an
-invitation at or below it is refused. A node has one replica per shard: an invitation with a higher id proves that the present
-replica was removed. A node remembers the newest term of a shard longer than its replica, so that it never vouches for a leader
-whose successor removed that replica (trap 53).
+Invariant: a replica id is never reused (trap 12). The highest id that this node ever held of each shard is durable, and an
+invitation at or below it is rejected. A node has one replica per shard, so an invitation with a higher id proves that the
+current replica was removed. A node remembers a shard's latest term even after the replica is gone, so that it never confirms
+the leadership of a leader whose successor removed that replica (trap 53).
 """
 
 from __future__ import annotations
@@ -44,14 +44,17 @@ from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import ShardMap
 
 STRAYS_MAX = 64
-"""Messages kept for replicas that do not run here yet. The oldest is dropped; its sender repeats it."""
+"""The maximum number of buffered messages for replicas that are not running yet.
+
+The oldest is dropped, and its sender retries.
+"""
 
 NO_MEMBERS = Configuration(())
 """The configuration of an invited replica. It learns the members from the log or a snapshot."""
 
 
 class ReplicaLifecycle:
-    """Creates and removes the replicas of one node, and invites new replicas on other nodes."""
+    """The component that creates and removes one node's replicas, and invites new replicas on other nodes."""
 
     def __init__(
         self,
@@ -80,23 +83,24 @@ class ReplicaLifecycle:
         self._survivors = survivors
         self._outbox = outbox
         self.absent: dict[ShardId, dict[ReplicaId, NodeId]] = {}
-        """New replicas, of shards that are led here, whose nodes have answered that they do not run yet. They are invited once
-        their configuration is committed.
+        """The new replicas of shards led here that their nodes have reported as absent. Each is invited once its configuration
+        is committed.
         """
-        self.deadline_ms = math.inf  # nothing here waits for a time
+        self.deadline_ms = math.inf  # this task has no timers
         self._strays: dict[ShardId, tuple[NodeId, RaftItem]] = {}
-        """The last message to each replica that does not run here yet, without its entries. The replica handles it as soon as
-        it is created, so the sender need not wait until it asks again.
+        """The last message to each replica that is not running yet, without its entries. The replica handles it as soon as it
+        is created, so the sender does not have to wait for its own retry.
         """
         self._map: ShardMap | None = None
-        """The map that the replicas were last compared with."""
+        """The shard map with which the replicas were last compared."""
         self.map_changed()
 
     # -- creation ----------------------------------------------------------------------------------------------------
 
     def on_stray(self, node: NodeId, item: RaftItem) -> None:
-        """Handle a Raft message to a replica that does not run here. If the replica is new, answer that it is absent. If it was
-        removed, say nothing: it never returns.
+        """Handle a Raft message for a replica that is not running here.
+
+        If the replica is new, reply that it is absent. If it was removed, ignore the message, because it never returns.
         """
         record = self._held.records.get(item.shard)
         opens = record is not None and record.replica == item.receiver  # in the next turn
@@ -116,15 +120,16 @@ class ReplicaLifecycle:
             self._strays[item.shard] = (node, RaftItem(item.shard, item.sender, item.receiver, message))
 
     def on_absent(self, node: NodeId, item: AbsentItem, now_ms: float) -> None:
-        """Invite a new replica whose node says that it does not run there."""
+        """Invite a new replica that its node has reported as absent."""
         replica = self._replicas.get(item.shard)
         if replica is not None and may_invite(replica) and replica.members.node_of(item.replica) == node:
             self.absent.setdefault(item.shard, {})[item.replica] = node
             self.invite(replica)
 
     def invite(self, replica: ShardReplica) -> None:
-        """Invite the absent replicas of a shard that its committed configuration names. The others wait: if their configuration
-        is rolled back, they were never created and their ids were never used.
+        """Invite the absent replicas of a shard that are in its committed configuration.
+
+        The others wait, so that if their configuration is rolled back, they were never created and their ids were never used.
         """
         absent = self.absent.pop(replica.id, {})
         if not may_invite(replica):
@@ -138,8 +143,10 @@ class ReplicaLifecycle:
                 self.absent.setdefault(replica.id, {})[one] = node
 
     def on_invite(self, node: NodeId, item: InviteItem, now_ms: float) -> None:
-        """Create an empty replica. If an older replica of the shard runs here, or its data are not erased yet, this invitation
-        only removes it, or moves it aside. The leader invites again.
+        """Create an empty replica.
+
+        If an older replica of the shard is running or its data is not erased yet, the invitation only removes it or sets it
+        aside. The leader then sends another invitation.
         """
         shard = item.shard.shard
         may_create = self._lost_logs.may_create(shard) and not self._held.split_will_create(item.shard)
@@ -147,7 +154,7 @@ class ReplicaLifecycle:
             self.create(item, now_ms)
 
     def _moves_reserve(self, item: InviteItem) -> bool:
-        """Begin to set aside the reserve that is in the way of an invited replica. Returns whether there is one."""
+        """Start to set aside a reserve that occupies the place of an invited replica. Returns whether there is one."""
         shard = item.shard.shard
         record = self._held.records.get(shard)
         if record is None or record.replica or item.replica <= record.highest:
@@ -161,8 +168,10 @@ class ReplicaLifecycle:
         return True
 
     def create(self, item: InviteItem, now_ms: float) -> None:
-        """The same on the order of a recovery. No leader is left that could tell a blank node what it had, and a parent
-        here may keep the shard's range until the new replica is loaded.
+        """Create an empty replica without the checks of `on_invite`.
+
+        A recovery calls this directly, because no leader is left to tell a blank node which replicas it had, and because a
+        local parent may keep the shard's range until the new replica is loaded.
         """
         shard = item.shard.shard
         record = self._held.records.get(shard)
@@ -194,7 +203,7 @@ class ReplicaLifecycle:
         self._join(replica, now_ms)
 
     def _join(self, replica: ShardReplica, now_ms: float) -> None:
-        """Let a replica that was just opened take part in the turns of this node."""
+        """Add a newly opened replica to this node's running replicas."""
         shard = replica.id
         self._replicas[shard] = replica
         self._check_named(shard)
@@ -205,7 +214,7 @@ class ReplicaLifecycle:
         self._replica_changed(replica, now_ms)
 
     def reshaped(self, replica: ShardReplica) -> None:
-        """Record that a split made this shard smaller, and the replica of the new shard, all in the batch that splits it."""
+        """Record a shard's narrower range and its child's new replica, in the batch that splits the shard."""
         replica.interval_changed = False
         self._held.save(msgspec.structs.replace(self._held.records[replica.id], shard=replica.shard))
         child = replica.child
@@ -213,19 +222,20 @@ class ReplicaLifecycle:
         if child is not None:
             known = self._held.records.get(child.shard.shard)
             assert known is None or not known.replica, "a shard begins once"
-            # A blank node may have been told that it lost this replica. It never ran, so it has promised nothing.
+            # A blank node may have recorded this replica as lost. The replica never ran, so it has made no promises.
             self._liveness.accept(child.shard.shard)
             self._held.save(Held(child.shard, child.replica, child.replica, child.configuration, child.term))
             self._held.opening[child.shard.shard] = child
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn opens replicas of new shards."""
+        """Whether the next turn opens replicas of child shards."""
         return bool(self._held.opening)
 
     def tick(self, now_ms: float) -> None:
-        """Open the replicas of new shards that the last batch created. Where the old shard is led, the new replica campaigns at
-        once; it wins if the other replicas have been created too.
+        """Open the child replicas that the last batch created.
+
+        On the parent's leader, the child campaigns immediately. It wins if its other replicas have been created too.
         """
         children = list(self._held.opening.values())
         self._held.opening.clear()
@@ -238,15 +248,16 @@ class ReplicaLifecycle:
                 with self._work_for(replica):
                     replica.handle(Campaign(), now_ms, self._turn)
                 self._replica_changed(replica, now_ms)
-        for child in children:  # the shard map shows them later
+        for child in children:  # the shard map lists them only later
             shard = child.shard
             self._router.apply_split(child.split, shard.end, shard.configured, shard.replicas)
 
     # -- removal -----------------------------------------------------------------------------------------------------
 
     def on_removed(self, node: NodeId, item: RemovedItem, now_ms: float) -> None:
-        """Remove a replica that a committed configuration no longer names. Raises InvalidRequest if this replica knows that it
-        is a member of that configuration, or of a later one.
+        """Remove a replica that a committed configuration no longer includes.
+
+        Raises InvalidRequest if the replica knows that it is a member of that configuration or a later one.
         """
         replica = self._replicas.get(item.shard)
         if replica is None or replica.replica != item.replica or self._awaits_record(item.shard, item.term):
@@ -254,11 +265,13 @@ class ReplicaLifecycle:
         raft = replica.raft
         known = (item.replica, self._node) in raft.committed_configuration.places
         if known and item.index <= raft.committed_configured_index:
-            raise InvalidRequest(f"replica {item.replica} of shard {item.shard} is a member since after entry {item.index}")
+            raise InvalidRequest(
+                f"replica {item.replica} of shard {item.shard} is still a member at or after entry {item.index}"
+            )
         self._remove(item.shard, item.term, item.leader)
 
     def _awaits_record(self, shard: ShardId, term: Term) -> bool:
-        """Whether a message of this term may not remove the replica here yet. The sender repeats it."""
+        """Whether the local replica must not be removed yet, because `term` reveals an unknown recovery. The sender retries."""
         replica = self._replicas.get(shard)
         if replica is None or self._barred:
             return False
@@ -273,21 +286,21 @@ class ReplicaLifecycle:
             self._router.hint(shard, leader)
 
     def on_inquiry(self, node: NodeId, item: InquiryItem, now_ms: float) -> None:
-        """Tell a peer that its replica was removed, if the replica here knows that."""
+        """Notify a peer that its replica was removed, if the local replica knows that."""
         replica = self._replicas.get(item.shard)
         removal = removal_of(replica, item.replica, node) if replica is not None else None
         if removal is not None:
             self._turn.send_now(node, removal)
 
     def map_changed(self) -> None:
-        """Find the replicas of this node that the shard map does not name. Only entries that changed are looked at."""
+        """Find the local replicas that the shard map does not list. Only the changed shards are examined."""
         before, self._map = self._map, self._router.map
         for known in self._map.other_than(before):
             replica = self._replicas.get(known.shard)
             if replica is None:
                 continue
             if known == replica.shard:
-                replica.shard = known  # saves memory: there are thousands of shards, and equal objects are shared
+                replica.shard = known  # share equal objects to save memory across thousands of shards
             self._check_named(known.shard)
 
     def _check_named(self, shard: ShardId) -> None:
@@ -298,7 +311,7 @@ class ReplicaLifecycle:
             self._held.unnamed.pop(shard, None)
 
     def inquire(self, connected: set[NodeId]) -> None:
-        """Ask whether the replicas that the map does not name were removed. Called at every housekeeping."""
+        """Ask peers whether the replicas that the map does not list were removed. Called in each housekeeping round."""
         for shard in self._held.unnamed:
             known = self._router.map.get(shard)
             replica = self._replicas[shard]
@@ -308,10 +321,10 @@ class ReplicaLifecycle:
 
 
 def may_invite(replica: ShardReplica) -> bool:
-    """Whether a replica may invite others: if it leads, or if it knows no leader.
+    """Whether a replica may invite others: if it is the leader, or if it knows no leader.
 
-    The second case is for new shards. A node that got past the entry which creates the shard by a snapshot has no replica of
-    it, and its vote may be the one that is needed. An invited replica has never voted or acknowledged anything, so it is like a
-    voter that was not reached yet.
+    The second case is for child shards. A node that skipped the split entry by receiving a snapshot has no replica of the
+    child, and its vote may be needed. An invited replica has never voted or acknowledged anything, so it is equivalent to a
+    voter that has not been reached yet.
     """
     return replica.leads or replica.raft.leader is None

@@ -1,10 +1,10 @@
-"""Has every replica cut from its log what is older than a day or two.
+"""Truncates Raft logs by age, removing entries that are older than one or two days.
 
-Logs are cut when they grow (`cluster.shard.compaction`). So the log of a shard that rests would keep its last commands for
-ever, also those of documents that were erased, or that left with a split. A log that fills the disk would keep it full, because
-it does not grow any more.
+Logs are normally truncated when they grow (`cluster.shard.compaction`). An idle shard would therefore keep its last commands
+indefinitely, including those of documents that were erased or moved in a split. A log that fills the disk would also keep it
+full, because the log could no longer grow.
 
-A cut takes what the replica had applied at the one before, `kept_ms` earlier.
+Each round removes the entries that the replica had applied at the previous round, `kept_ms` earlier.
 """
 
 from __future__ import annotations
@@ -16,13 +16,17 @@ from cluster.core.context import CoreContext
 from cluster.ids import ShardId
 
 AT_ONCE: Final = 64
-"""Replicas in one housekeeping. A node has thousands."""
+"""The number of replicas per housekeeping round. A node can have thousands."""
 SHORT_KEPT_MS: Final = 2_000.0
-"""For how long they keep them while the disk is short of room."""
+"""The retention period while disk space is low."""
 
 
 class LogRetention:
-    """kept_ms: for how long a replica keeps entries that nobody needs, at least. is_short: whether the disk lacks room."""
+    """A periodic task that truncates the Raft logs of a node's replicas by age.
+
+    kept_ms: the minimum time for which a replica keeps entries that are no longer needed.
+    is_short: whether disk space is low.
+    """
 
     def __init__(self, context: CoreContext, kept_ms: float, is_short: Callable[[], bool], now_ms: float) -> None:
         self._context = context
@@ -30,10 +34,10 @@ class LogRetention:
         self._is_short = is_short
         self._cut_ms = now_ms
         self._waiting: list[ShardId] = []
-        """Shards whose logs are to be cut in this round."""
+        """The shards that remain in this round."""
 
     def look(self, now_ms: float) -> None:
-        """Cut the next logs if it is time."""
+        """Truncate the next few logs if a round is due."""
         kept_ms = min(self._kept_ms, SHORT_KEPT_MS) if self._is_short() else self._kept_ms
         if now_ms - self._cut_ms >= kept_ms and not self._waiting:
             self._cut_ms = now_ms

@@ -1,19 +1,21 @@
-"""Takes down replicas that lost their logs, and replaces those of other nodes.
+"""Takes down local replicas that lost their logs, and replaces such replicas on other nodes.
 
-A log is lost if it lacks an entry that the replica acknowledged, or if it cannot be read (see `cluster.shard.removal`).
-Such a replica no longer knows what it promised. It is taken down and never votes, acknowledges or leads again. Its node keeps
-running and reports the loss with every heartbeat. The shard's leader then replaces the replica by one with a new id, step by
-step; a new leader goes on from any step (`cluster.placement.move`).
+A log is lost if it is unreadable or is missing an entry that the replica acknowledged (see `cluster.shard.removal`). Such a
+replica no longer knows what it promised, so it is taken down and never votes, acknowledges or leads again. Its node keeps
+running and reports the loss with every heartbeat. The shard's leader then replaces the replica with one that has a new id, in
+steps that a new leader can resume (`cluster.placement.move`).
 
-Its data stay until then, for a recovery may need them. Nobody can replace the only voter of a shard. So if its records contain
-all damaged entries, its log is cut, and it runs again (`cluster.shard.salvage`). Otherwise an operator must recover it.
+The replica's data is kept until then, because a recovery may need it. The only voter of a shard cannot be replaced. If its
+checkpoints include all corrupt entries, its log is truncated and it runs again (`cluster.shard.salvage`). Otherwise an operator
+must recover the shard.
 
-A node that lost its whole store does not know which replicas it had. Its data directory says so: it is blank. Leaders tell the
-node what it had, and it records those replicas as lost. Until then it does not vouch for the leader of a shard that it has no
-record of, and takes no invitation to that shard.
+A node that lost its whole store does not know which replicas it had, and its data directory marks it as *blank*. Leaders report
+those replicas to it, and it records them as lost. Until then it neither confirms the leader of a shard that it has no record
+of, nor accepts an invitation to that shard.
 
-Invariant: until a lost replica is replaced or removed for good, its node excepts the shard in every answer to a heartbeat. So
-no leader counts the node for a read that the lost replica would have refused. The record of the loss is durable until then.
+Invariant: until a lost replica is replaced or permanently removed, its node excludes the shard from every heartbeat response.
+No leader therefore counts the node toward a read quorum that the lost replica would have denied. The record of the loss is
+durable until then.
 """
 
 from __future__ import annotations
@@ -37,12 +39,12 @@ from cluster.shard.removal import why_log_is_lost
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import ReadSalvage, Salvage, Unsalvageable
 
-_WHOLE_STORE = "the node's store was damaged and all of it is lost"
+_WHOLE_STORE = "the node's store was damaged, and all its data was lost"
 
 
 @dataclass(frozen=True, slots=True)
 class _Report:
-    """A `LossItem`, and when it came. A recovery looks up every shard in it."""
+    """A peer's latest report of its lost replicas (`LossItem`), indexed so that a recovery can look up every shard."""
 
     lost: frozenset[tuple[ShardId, ReplicaId]]
     blank: bool
@@ -51,7 +53,10 @@ class _Report:
 
 
 class LostLogs:
-    """blank: this node's store replaced one that was lost, so it does not know which replicas it had."""
+    """The component that takes down replicas whose Raft log is lost or corrupt, and gets them replaced.
+
+    blank: whether this node's store replaced a lost one, so that the node does not know which replicas it had.
+    """
 
     def __init__(
         self,
@@ -73,12 +78,12 @@ class LostLogs:
         self._read_salvage = read_salvage
         self._blank = blank
         self.unexamined = dict.fromkeys(held.lost)
-        """Lost replicas that may be the only voters of their shards. The next heartbeat examines them."""
+        """The lost replicas that may be the only voters of their shards. They are examined at the next heartbeat."""
         self._salvages: dict[ShardId, Salvage | Unsalvageable] = {}
         self.found: dict[ShardId, str] = {}
-        """Replicas that turned out in this turn to have lost their logs, and why. They are taken down at its end."""
+        """The replicas whose logs were found to be lost in this turn, with the reason. They are taken down at its end."""
         self._reports: dict[NodeId, _Report] = {}
-        """The last report of losses from each node."""
+        """The last loss report from each node."""
         self._liveness.excepts_unknown = blank
         for shard in held.lost:
             self._liveness.refuse(shard)
@@ -86,7 +91,7 @@ class LostLogs:
     # -- at the node that lost a log ---------------------------------------------------------------------------------
 
     def on_log_short(self, node: NodeId, item: LogShortItem, now_ms: float) -> None:
-        """The leader says that the log here lacks entries that its replica acknowledged."""
+        """Handle a leader's report that the local log is missing entries that its replica acknowledged."""
         replica = self._replicas.get(item.shard)
         if replica is None or item.receiver != replica.replica:
             return
@@ -98,9 +103,7 @@ class LostLogs:
         self._replica_changed(replica, now_ms)
 
     def take_down(self) -> None:
-        """End the replicas in `found`. Called at the end of each turn, before its messages leave: what these replicas were
-        about to send is dropped.
-        """
+        """Stop the replicas in `found`. Called at the end of each turn, so that their pending messages are dropped unsent."""
         while self.found:
             self._take_down(*self.found.popitem())
 
@@ -115,7 +118,7 @@ class LostLogs:
         self._record_loss(shard, replica.raft.term, why)
 
     def failed_to_open(self, shard: ShardId, why: str) -> None:
-        """Record the loss of a stopped replica that cannot be opened again."""
+        """Record the loss of a stopped replica that cannot be reopened."""
         self.unexamined[shard] = None
         self._record_loss(shard, Term(0), why)
 
@@ -127,7 +130,7 @@ class LostLogs:
         self._liveness.refuse(shard)
 
     def salvage(self, shard: ShardId) -> Salvage | Unsalvageable | None:
-        """What is left of a lost replica or a reserve; None unless one is down and its data are still here."""
+        """Return the recoverable state of a lost replica or a reserve, or None unless one is stopped and still on disk."""
         record = self._held.lost.get(shard) or self._held.reserves.get(shard)
         if record is None or record.replica or shard in self._held.erased_at:
             return None
@@ -136,15 +139,15 @@ class LostLogs:
         return self._salvages[shard]
 
     def forget_salvage(self, shard: ShardId) -> None:
-        """Forget what was read of an earlier replica of this shard."""
+        """Discard the cached state of an earlier replica of this shard."""
         self._salvages.pop(shard, None)
 
     def found_unreadable(self, shard: ShardId, salvage: Salvage, why: str) -> None:
-        """Note that a record of a lost replica is damaged, so that no recovery continues from it."""
+        """Mark a lost replica as having a corrupt checkpoint, so that no recovery continues from it."""
         self._salvages[shard] = Unsalvageable(why, salvage.configuration.lineage.line, max(salvage.saved, salvage.last_index))
 
     def mend(self) -> None:
-        """Have each only voter opened again that needs none of its damaged entries. Called at every heartbeat."""
+        """Reopen each sole voter that needs none of its corrupt entries. Called at every heartbeat."""
         while self.unexamined:
             shard, _ = self.unexamined.popitem()
             salvage, record = self.salvage(shard), self._held.records[shard]
@@ -163,7 +166,7 @@ class LostLogs:
         return isinstance(salvage, Salvage) and _is_only_voter(record.lost, salvage.configuration)
 
     def announce(self, nodes: list[NodeId]) -> None:
-        """Report what is lost, and forget each loss whose new replica votes by now. Called at every heartbeat."""
+        """Report the lost replicas, and clear each loss whose replacement has become a voter. Called at every heartbeat."""
         for shard, record in list(self._held.lost.items()):
             replica = self._replicas.get(shard)
             if replica is not None and replica.replica in replica.raft.committed_configuration.voters:
@@ -177,8 +180,10 @@ class LostLogs:
                 self._turn.send_now(node, item)
 
     def on_lost(self, node: NodeId, item: LostItem, now_ms: float) -> None:
-        """A leader says that this blank node had a replica, or that a lost replica will not be replaced. Before the split that
-        creates the replica here, it cannot have been lost; the leader says it again.
+        """Handle a leader's notice that this blank node had a replica, or that a lost replica will not be replaced.
+
+        A replica that a pending split has yet to create here cannot have been lost, so the notice is ignored. The leader
+        repeats it.
         """
         shard = item.shard.shard
         record = self._held.records.get(shard)
@@ -187,7 +192,8 @@ class LostLogs:
         if item.over:
             is_lost = shard in self._held.lost and self._held.lost[shard].lost == item.replica
             if record is not None and is_lost and not self._reserves.keep(shard, item.term):
-                # The removal is committed, so leaders from this term on know it. Earlier ones may still count the lost replica.
+                # The removal is committed, so leaders from this term onward know it. Earlier ones may still count the lost
+                # replica.
                 term = max(record.term, item.term)
                 self._held.erase(shard)
                 self._held.save(msgspec.structs.replace(record, term=term, lost=NO_REPLICA, why=""))
@@ -202,14 +208,15 @@ class LostLogs:
             self._liveness.refuse(shard)
 
     def may_create(self, shard: ShardId) -> bool:
-        """Whether a replica of the shard may be created here. A blank node first has to learn whether it had one."""
+        """Whether a replica of the shard may be created here. A blank node must first learn whether it had one."""
         return not self._blank or shard in self._held.records
 
     # -- at the leader -----------------------------------------------------------------------------------------------
 
     def on_loss(self, node: NodeId, item: LossItem, now_ms: float) -> None:
-        """A node reports its losses: take the next step to replace each replica whose shard is led here. Tell a blank node
-        which other replicas it had.
+        """Handle a node's loss report by taking the next step to replace each lost replica of a shard led here.
+
+        If the node is blank, also notify it of the other replicas that it had.
         """
         holds = dict(item.holds)
         self._reports[node] = _Report(frozenset(item.lost), item.blank, holds, now_ms)
@@ -227,7 +234,7 @@ class LostLogs:
                 self._tell(node, replica, member, over=False)
 
     def has_lost(self, node: NodeId, shard: ShardId, replica: ReplicaId, now_ms: float) -> bool:
-        """Whether another node says that it has lost this replica, alone or with its store."""
+        """Whether a peer has recently reported the loss of this replica or of its whole store."""
         report = self._reports.get(node)
         if report is None or now_ms - report.at_ms > REPLACING_MS:
             return False
@@ -235,7 +242,7 @@ class LostLogs:
 
     def _replace(self, replica: ShardReplica, lost: ReplicaId, node: NodeId, now_ms: float) -> None:
         status = status_of(replica)
-        # Replication factors are odd, so an even number of voters lacks one. The system shard has a replica on every node.
+        # Replication factors are odd, so an even number of voters is one short. The system shard has a replica on every node.
         wanted = replica.id == SYSTEM_SHARD or len(status.voters) % 2 == 0
         try:
             step = next_replacement(status, lost, node, wanted=wanted)
@@ -244,7 +251,7 @@ class LostLogs:
             elif step.action is Action.DONE and status.on(node) is None:
                 self._tell(node, replica, lost, over=True)
         except (NotLeader, ChangePending, LearnerBehind, Transferring, InvalidRequest):
-            pass  # the next heartbeat reports it again; a quiescent leader may learn only now that it leads no more
+            pass  # retried at the next heartbeat; a quiescent leader may learn only now that it was deposed
 
     def _tell(self, node: NodeId, replica: ShardReplica, lost: ReplicaId, *, over: bool) -> None:
         shard = msgspec.structs.replace(replica.shard, replicas=())

@@ -1,6 +1,6 @@
-"""What happens on this node when a peer's messages are lost, its process ends, or it falls silent.
+"""Reacts to peer failures: lost messages, an ended process, or missed heartbeats.
 
-Groups that are awake react at once, or within a few turns if there are thousands. Quiescent groups are woken later, some at a
+Awake Raft groups react immediately, or within a few turns if there are thousands. Quiescent groups are woken later, a few at a
 time (`cluster.core.replicas.unquiesce`).
 """
 
@@ -17,14 +17,17 @@ from cluster.ids import NodeId, ShardId
 from cluster.raft.events import Event, LeaderLost, LivenessChanged
 
 TOLD_PER_TURN = 512
-"""Groups that are told in one turn. This takes a few milliseconds."""
+"""The number of groups to notify in one turn, which takes a few milliseconds."""
 
 News = tuple[NodeId, Event | None]
-"""A node, and an event for the groups that it leads. None if messages to or from it were lost, which is for all groups."""
+"""A node and an event for the groups that it leads. None means that messages were lost, which concerns all groups."""
 
 
 class PeerFailures:
-    """silence_ms: a peer counts as away after this long without a heartbeat or an acknowledgement."""
+    """A background task that notifies this node's Raft groups and streams when a peer fails.
+
+    silence_ms: the time without a heartbeat or an acknowledgement after which a peer counts as down.
+    """
 
     def __init__(self, context: CoreContext, streams: Streams, transfers: Transfers, silence_ms: float) -> None:
         self._replicas = context.replicas
@@ -37,37 +40,39 @@ class PeerFailures:
         self._transfers = transfers
         self._silence_ms = silence_ms
         self._telling: OrderedDict[News, OrderedDict[ShardId, None]] = OrderedDict()
-        """What groups are still to be told, and which ones."""
+        """The pending notifications, each with the groups that have not received it yet."""
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn tells more groups."""
+        """Whether more groups remain to be notified."""
         return bool(self._telling)
 
     @property
     def deadline_ms(self) -> float:
-        """When a peer counts as silent."""
+        """When the next peer would count as silent."""
         return self._liveness.silence_due_ms
 
     def messages_lost(self, node: NodeId, now_ms: float) -> None:
-        """Messages to or from a peer were lost on the lane of Raft and operations. A quiescent group had none in flight."""
+        """Handle message loss on a peer's connection for Raft and operations. Quiescent groups had nothing in flight."""
         self._streams.node_lost(node, now_ms)
         self._close_watches(node)
         self._tell((node, None), now_ms)
 
     def process_gone(self, node: NodeId, now_ms: float, successor: int = 0) -> None:
-        """A peer's process ended. successor: the boot generation of the process that replaced it, 0 for none. Its first
-        heartbeat may arrive after its clients' operations: streams of the new process are kept.
+        """Handle the end of a peer's process.
+
+        successor: the boot generation of the process that replaced it, or 0 if there is none. The new process's streams are
+        kept, because its clients' operations may arrive before its first heartbeat.
         """
         self._streams.node_lost(node, now_ms)
         self._close_watches(node, first_stream(successor) if successor else math.inf)
         self._tell((node, LeaderLost()), now_ms)
 
     def tick(self, now_ms: float) -> None:
-        """Notice peers that fell silent or deaf, and go on with what groups are to be told.
+        """Detect peers that have stopped sending or acknowledging heartbeats, and continue pending notifications.
 
-        This happens when the silence is due, not at the next heartbeat: nodes that heard the same last heartbeat then notice
-        together, and their replicas campaign in the order of their ranks.
+        This runs exactly when the timeout expires, not at the next heartbeat. Nodes that received the same last heartbeat then
+        detect the failure together, and their replicas campaign in rank order.
         """
         if self._telling:
             self._tell_next(now_ms)
@@ -78,13 +83,14 @@ class PeerFailures:
         for node in self._liveness.find_silent(now_ms, self._silence_ms):
             self._streams.node_lost(node, now_ms)
             self._schedule.node_silent(self._replicas, node, self._turn)
-            # Groups in use replace a silent leader in the order of their ranks and do not wait for the first random timeout.
+            # Active groups replace a silent leader in rank order, without waiting for the first randomized timeout.
             self._tell((node, LivenessChanged()), now_ms)
 
     def _tell(self, news: News, now_ms: float) -> None:
-        """Tell all groups something that are awake now: the first ones at once, the others in the next turns.
+        """Notify all groups that are awake now: the first ones immediately, and the rest in the next turns.
 
-        Messages can be lost in every turn. So a group that waits for the same news already is told once, and before the others.
+        Messages can be lost in every turn, so a group that is already queued for the same event keeps its place and is notified
+        once.
         """
         waiting = self._telling.pop(news, OrderedDict())
         waiting.update(dict.fromkeys([shard for shard, replica in self._replicas.items() if not replica.raft.asleep]))
@@ -110,8 +116,6 @@ class PeerFailures:
             self._replica_changed(replica, now_ms)
 
     def _close_watches(self, node: NodeId, before: float = math.inf) -> None:
-        """End the watches that the peer's gateway had here in streams numbered below `before`, and the snapshot transfers from
-        the peer.
-        """
+        """End the peer gateway's watches on streams numbered below `before`, and all snapshot transfers from the peer."""
         self._schedule.close_node(self._replicas, node, before)
         self._transfers.sender_lost(node, self._replicas)

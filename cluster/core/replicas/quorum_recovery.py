@@ -1,20 +1,22 @@
-"""This node's part in recovering shards that lost their majority for good. `cluster.placement.recovery` makes the plan.
+"""This node's role in recovering shards that have permanently lost their quorum. `cluster.placement.recovery` makes the plan.
 
-A node reports what it holds, bars the lost nodes, and makes its replica the only voter of a shard. Before that, the replica can
-get what only the archive has (`cluster.core.replicas.archived_replicas`).
+A node reports its replicas, fences the lost nodes, and makes its replica the only voter of a shard. Before that last step, the
+replica can load archived data (`cluster.core.replicas.archived_replicas`).
 
-Each node stores by itself which nodes are barred, for the system shard may be among the lost ones. If a barred node comes back,
-every node that it contacts tells it that it was declared lost, and takes nothing else from it; then it stops.
+Each node stores its own list of fenced (`barred`) nodes, because the system shard may be among the lost ones. If a fenced node
+returns, every node that it contacts replies that it was declared lost and accepts nothing else from it. The fenced node then
+stops.
 
-To make a replica the only voter, it is stopped, and its log gets one more entry: a configuration that names only a new id of
-this replica. Then the replica is opened again from disk. The entry, the term and the id are written in one batch, so a crash
-leaves either the old replica or the new one. If a snapshot has just brought records that are ahead of the log, empty entries
-come first: what follows is new to every document. No replay can reproduce that state, so the archive gets a gap there.
+To become the only voter, a replica is stopped and one more entry is appended to its log: a configuration that contains only a
+new id for this replica. The replica is then reopened from disk. The entry, the term and the id are written in one batch, so a
+crash leaves either the old replica or the new one. If a recent snapshot left checkpoints that are ahead of the log, empty
+entries are appended first, so that all later entries are new to every document. No replay can reproduce that state, so the
+archive gets a gap there.
 
-A replica whose log is lost, or a reserve, can be the source too. It is revived first, under an id that no configuration names.
-A reserve that is set aside is put back before that.
+A replica whose log is lost, or a reserve, can also be the source. It is first revived under an id that is in no configuration.
+A reserve that is set aside is moved back before that.
 
-Invariant: no earlier replica has the new id, and this node takes no message to an older one.
+Invariant: no earlier replica has the new id, and this node accepts no message addressed to an older id.
 """
 
 from __future__ import annotations
@@ -54,7 +56,10 @@ NOBODY = ReplicaId(0)
 
 
 class QuorumRecovery:
-    """Reports, bars and recovers, as an operator's recovery plan asks this node to. agreed: see `Survey`."""
+    """The component that executes one node's steps of a quorum recovery: reporting replicas, fencing nodes and forcing a voter.
+
+    agreed: see `Survey`.
+    """
 
     def __init__(
         self,
@@ -83,13 +88,16 @@ class QuorumRecovery:
 
     @property
     def opens_shards(self) -> bool:
-        """Whether some replica is stored and does not run yet, so a survey would miss it. A split leaves one for a turn."""
+        """Whether a replica is stored but not running yet, so that a survey would miss it.
+
+        After a split this lasts one turn.
+        """
         closed = self._held.records.keys() - self._replicas.keys() - self._held.reopening.keys()
         return any(self._held.records[shard].replica for shard in closed)
 
     @property
     def is_settled(self) -> bool:
-        """Whether every stored replica either runs or stays down. A survey has to wait for that."""
+        """Whether every stored replica is either running or staying down. A survey must wait for this."""
         return not (self.opens_shards or self._held.reopening or self._lost_logs.unexamined)
 
     @property
@@ -98,8 +106,9 @@ class QuorumRecovery:
         return sorted({each.shard for each in self._held.reserved})
 
     def survey(self, lost: frozenset[NodeId]) -> Survey:
-        """Report the replicas of this node, and what it knows of the nodes that an operator calls lost. Raises
-        StaleConfiguration while a replica is about to be opened.
+        """Report this node's replicas, and its view of the nodes that the operator has declared lost.
+
+        Raises StaleConfiguration while a replica is about to be opened.
         """
         shard_map = self._router.map
         placed = {place.node for shard in shard_map.shards for place in shard.replicas}
@@ -147,17 +156,17 @@ class QuorumRecovery:
         return tuple([ShardStart(shard, start, shard in reported) for shard, start in sorted(starts.items())])
 
     def bar(self, nodes: frozenset[NodeId], continuations: Sequence[Continuation] = ()) -> None:
-        """Take nothing from these nodes, from now on and for ever, so that shards can continue as the plan says.
+        """Permanently fence these nodes, so that shards can continue as planned.
 
-        Raises one of these, and changes nothing: NodeAlive if this node hears one of the nodes; StaleConfiguration if it has
-        more than the plan keeps.
+        Changes nothing if it raises: NodeAlive if one of the nodes is still reachable, or StaleConfiguration if this node has
+        newer data than the plan keeps.
         """
         heard = self._heard(nodes - self._barred)
         if heard:
             node = min(heard)
-            raise NodeAlive(f"{node} is not lost: {self._node} hears it", node=node)
+            raise NodeAlive(f"{node} is not lost: {self._node} can still reach it", node=node)
         if self._node in nodes:
-            raise NodeAlive(f"{self._node} is not lost: it answers", node=self._node)
+            raise NodeAlive(f"{self._node} is not lost: it is responding", node=self._node)
         self._survivors.check_covered(continuations)
         agreed = (self._agreed if nodes <= self._barred else {}) | {each.shard: each for each in continuations}
         if agreed != self._agreed:
@@ -168,8 +177,9 @@ class QuorumRecovery:
             node_metadata.remember_barred(self._turn.batch, node)
 
     def lost_members(self, replica: ShardReplica, vacated: Collection[NodeId], now_ms: float) -> list[ReplicaId]:
-        """The members that are on barred or vacated nodes, or have lost their logs. Raises QuorumStands if the others are a
-        majority. A replica without a configuration cannot tell.
+        """Return the members that are on fenced or vacated nodes, or that have lost their logs.
+
+        Raises QuorumStands if the others form a majority. A replica without a configuration cannot check that.
         """
         return self._lost_of(replica.id, replica.raft.configuration, replica.replica, vacated, now_ms)
 
@@ -184,13 +194,14 @@ class QuorumRecovery:
         gone += [each for each, node in now.places if node == self._node and each != own]
         there, nodes = frozenset(node for each, node in now.places if each not in gone), dict(now.places)
         voters, outgoing = ([nodes[each] for each in half] for half in (now.voters, now.outgoing))
-        is_alone = voters == [self._node] and not outgoing  # it can lose its majority although no node is lost
+        is_alone = voters == [self._node] and not outgoing  # it can lose its quorum without losing a node
         if not (self._barred or is_alone) or (voters and has_quorum(there, voters, outgoing)):
-            raise QuorumStands(f"shard {shard} has a majority without those who are lost", shard=shard)
+            raise QuorumStands(f"shard {shard} still has a majority without the lost nodes", shard=shard)
         return gone
 
     def put_back(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> None:
-        """If the best copy here is a reserve that is set aside, begin to put it in the place of the unfinished replica.
+        """If the best local copy is a reserve that is set aside, start to move it back over the unfinished replica.
+
         Raises QuorumStands and StaleConfiguration.
         """
         salvage = self._aside.salvage(shard)
@@ -200,14 +211,13 @@ class QuorumRecovery:
             self._lost_logs.forget_salvage(shard)
 
     def is_putting_back(self, shard: ShardId) -> bool:
-        """Whether `revive` has to wait for `put_back`."""
+        """Whether `revive` must wait for `put_back` to finish."""
         return self._aside.is_returning(shard)
 
     def revive(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> bool:
-        """If the replica here is lost or a reserve, and can be salvaged, have it opened. Returns whether that is so.
+        """Reopen a lost replica or a reserve if it can be salvaged, and return whether it can. Raises QuorumStands.
 
-        Its id is above those that the lost nodes may have given out, and below that of the recovered replica. Raises
-        QuorumStands.
+        Its new id is above any that the lost nodes may have allocated, and below that of the recovered replica.
         """
         salvage = self._lost_logs.salvage(shard)
         if not isinstance(salvage, Salvage) or not salvage.last_index:
@@ -225,14 +235,14 @@ class QuorumRecovery:
         return self._lost_logs.needs_recovery(shard)
 
     def unfinished(self, has_leader: Callable[[ShardId], bool]) -> frozenset[NodeId]:
-        """The lost nodes of a recovery that still has to make this node the voter of some shard; empty if there is none."""
+        """Return the lost nodes of a recovery that has yet to make this node the voter of some shard, if any."""
         decided = self._metadata.current
         records = self._held.records
         rows = {
             row.shard: (row, each.lost)
             for each in decided.recoveries
             for row in each.shards
-            # If the recovered system shard has forgotten a split, the next plan leaves the child's range with its parent.
+            # If the recovered system shard has lost a split, the next plan leaves the child's range with its parent.
             if each is decided.recoveries[-1] or row.shard in records or self._router.map.get(row.shard) is not None
         }
         lost = {
@@ -251,10 +261,10 @@ class QuorumRecovery:
         return frozenset(lost)
 
     def recover(self, order: ShardRecovery, now_ms: float) -> None:
-        """Make this node's replica the only voter of its shard. Repeating the order changes nothing.
+        """Make this node's replica the only voter of its shard. Repeating the same order has no effect.
 
-        Raises one of these, and changes nothing: NoReplica; QuorumStands if the shard has a majority without the barred nodes;
-        NothingSurvives if the replica could not serve; StaleConfiguration if its log does not end where the order says.
+        Changes nothing if it raises: NoReplica; QuorumStands if the shard has a majority without the fenced nodes;
+        NothingSurvives if the replica is unusable; or StaleConfiguration if its log does not end at the planned entry.
         """
         record = self._held.records.get(order.shard)
         if record is not None and record.replica == order.replica:
@@ -265,31 +275,32 @@ class QuorumRecovery:
         self.lost_members(replica, order.vacated, now_ms)
         now = surviving(replica)
         if now.unwell and not now.halted_at:
-            raise NothingSurvives(f"this replica of shard {order.shard} could not serve: {now.unwell}", shards=order.shard)
+            raise NothingSurvives(f"this replica of shard {order.shard} is unusable: {now.unwell}", shards=order.shard)
         if (now.last_term, now.last_index) != (order.last_term, order.last_index):
             raise StaleConfiguration(
-                f"the log of shard {order.shard} ends at {now.last_index} now, not at {order.last_index}: plan again",
+                f"the log of shard {order.shard} now ends at {now.last_index} instead of {order.last_index}: plan again",
                 index=now.last_index,
             )
         if order.replica <= now.highest or order.term <= now.term:
-            raise InvalidRequest("a shard goes on under a new id and in a later term")
+            raise InvalidRequest("a recovered shard must have a new replica id and a later term")
         replica.raft.configuration.lineage.check_next(order.line)
-        replica.stored.give_up(self._turn)  # a snapshot that a lost leader was sending has entries that are gone
+        replica.stored.give_up(self._turn)  # a snapshot from a lost leader includes entries that no longer exist
         self._write(replica, order)
         self._held.save(msgspec.structs.replace(record, replica=order.replica, highest=order.replica, term=order.term))
         self._held.open_again(order.shard)
         self._liveness.floor_term(order.shard, order.term)
 
     def _write(self, replica: ShardReplica, order: ShardRecovery) -> None:
-        """Stop the replica, and append the configuration that makes its new id the only voter, in the order's term. A split
-        follows for each cession.
+        """Stop the replica and append the configuration that makes its new id the only voter, in the order's term.
+
+        A split entry follows for each range that the replica cedes.
         """
         raft = replica.raft
         log = replica.log
         first, index = LogIndex(raft.last_index + 1), LogIndex(replica.stored.newest_entry + 1)
         configuration = single_survivor(raft.configuration, order.replica, self._node, index, order.line)
         configuration = msgspec.structs.replace(configuration, inherited=_inherited(replica))
-        replica.checkpoint(self._turn)  # if an applied entry turns out to be damaged, it is not needed
+        replica.checkpoint(self._turn)  # so that an applied entry is not needed if it turns out to be corrupt
         self._held.stop(order.shard)
         configured = (*[at for at in log.hard_state.configured if at < index], index)
         splits = _cessions(order, configuration, replica.cache.interval[1])
@@ -297,7 +308,7 @@ class QuorumRecovery:
         log.persist(self._turn.batch, Persist(order.term, 0, HardState(order.term, NOBODY, configured), None, [run], None))
 
     def reopen(self, now_ms: float) -> None:
-        """Open the stopped replicas whose changes were handed out. Called at every heartbeat."""
+        """Reopen the stopped replicas whose changes have been emitted. Called at every heartbeat."""
         for shard in self._held.take_reopening():
             try:
                 replica = self._held.open(self._held.records[shard], now_ms)
@@ -309,7 +320,10 @@ class QuorumRecovery:
 
 
 def _inherited(replica: ShardReplica) -> LogIndex:
-    """`Configuration.inherited` for the line that begins after this log. Its uncommitted entries may not be the parent's."""
+    """Return `Configuration.inherited` for the timeline that begins after this log.
+
+    The log's uncommitted entries may differ from those of the parent timeline.
+    """
     raft = replica.raft
     if replica.stored.ahead_of_log:
         return LogIndex(0)
@@ -318,7 +332,10 @@ def _inherited(replica: ShardReplica) -> LogIndex:
 
 
 def _cessions(order: ShardRecovery, configuration: Configuration, end: int) -> Iterator[bytes]:
-    """The entries with which a survivor gives up what it has beyond its range. A split without voters creates no replica."""
+    """Yield the split entries by which a survivor cedes the hashes beyond its range.
+
+    A split without voters creates no replica.
+    """
     for each in order.cessions:
         first = configuration if each.creates else Configuration(())
         yield encode_split(SplitEntry(SEMANTICS_MIN, Split(order.shard, each.at, each.child), end, first))

@@ -1,13 +1,14 @@
-"""Keeps the replicas that a recovery has removed, while the recovered shard has only one copy.
+"""Keeps the replicas that a recovery has removed, as long as the recovered shard has only one copy.
 
-A recovery makes its source the only voter, which removes all other survivors. If they erased their data, the loss of the source
-would leave nothing. So each one stops, and its data stay on disk as a reserve. A reserve takes no part in the shard. Surveys
-report it like a replica whose log is lost, and a later recovery can continue from it (`cluster.shard.salvage`).
+A recovery makes its source the only voter, which removes all other survivors. If they erased their data, losing the source
+would lose everything. Each of them therefore stops and keeps its data on disk as a *reserve*, which does not participate in the
+shard. Surveys report a reserve like a replica whose log is lost, and a later recovery can continue from it
+(`cluster.shard.salvage`).
 
-If the node is invited to the shard, the reserve makes way for the new replica (`cluster.core.replicas.aside`).
+If the node is invited to the shard again, the reserve is set aside for the new replica (`cluster.core.replicas.aside`).
 
-Invariant: a reserve stays until its range has a complete second copy: the shard map shows two voters for all of it, or the new
-replica on this node has everything up to the recovery.
+Invariant: a reserve is kept until its range has a complete second copy: either the shard map shows two voters for all of it, or
+this node's new replica has everything up to the recovery.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ from cluster.placement.recovery_sources import skips_terms
 from cluster.shardmap.map import Shard
 
 NO_REPLICA = ReplicaId(0)
-_WHY = "a recovery has removed it"
+_WHY = "it was removed by a recovery"
 
 
 class Reserves:
-    """Decides which removed replicas of one node stay on disk, and for how long."""
+    """The policy that decides which replicas a node keeps on disk after a recovery removes them, and for how long."""
 
     def __init__(self, context: CoreContext, held: HeldReplicas, aside: ReservesAside) -> None:
         self._replicas = context.replicas
@@ -39,19 +40,20 @@ class Reserves:
         self._aside = aside
 
     def keep(self, shard: ShardId, term: Term) -> bool:
-        """Make a reserve of a running or lost replica that a leader of `term` has removed. Returns whether it is needed as one;
-        otherwise nothing has changed.
+        """Turn a running or lost replica that a leader of `term` has removed into a reserve, if one is needed.
+
+        Returns whether it did. Otherwise nothing changes.
         """
         record, replica = self._held.records[shard], self._replicas.get(shard)
         own = record.term if replica is None else replica.raft.term
         reserve = replace(record, replica=NO_REPLICA, lost=record.replica or record.lost, why=_WHY, reserve=True)
         if not skips_terms(own, term) or self._is_replicated(reserve):
             return False
-        if self._held.split_will_create(record.shard):  # the parent here would write its copies over the reserve
+        if self._held.split_will_create(record.shard):  # the local parent would overwrite the reserve with its copies
             return False
         halted = LogIndex(0)
         if replica is not None:
-            # No recovery continues from such a replica, and a salvage could hide what is wrong with it.
+            # No recovery can continue from such a replica, and salvaging it could hide its fault.
             if replica.health.damaged or replica.health.diverged or not replica.raft.configuration.voters:
                 return False
             halted = halted_at(replica)
@@ -63,7 +65,7 @@ class Reserves:
         return True
 
     def release(self) -> None:
-        """Erase the reserves that are no longer needed. Called at every housekeeping."""
+        """Erase the reserves that are no longer needed. Called in each housekeeping round."""
         for shard, record in list(self._held.reserves.items()):
             if self._is_replicated(record):
                 self._held.erase_reserve(shard)
@@ -72,7 +74,7 @@ class Reserves:
                 self._aside.erase(shard)
 
     def _is_rebuilt(self, reserve: Held) -> bool:
-        """Whether the new replica here has the reserve's whole range, with its history, and has applied the recovery."""
+        """Whether the new local replica has the reserve's whole range, with its history, and has applied the recovery."""
         replica = self._replicas.get(reserve.shard.shard)
         if replica is None or is_unsettled(replica) or replica.stored.expects_history or replica.stored.ahead_of_log:
             return False
@@ -80,14 +82,17 @@ class Reserves:
         return is_recovered and replica.health.may_lead and replica.cache.interval[1] >= reserve.shard.end
 
     def _is_replicated(self, reserve: Held) -> bool:
-        """Whether the shard, and each one that was split off since, has a second voter."""
+        """Whether the shard, and every shard split off it since, has a second voter."""
         known, was = self._router.map, reserve.shard
         own = known.get(was.shard)
         if own is not None and any(place.replica == reserve.lost for place in own.replicas):
-            return False  # the map is from before the recovery
+            return False  # the map predates the recovery
         shards = [*known.starting_in(was.start, was.end), *([] if own is None else [own])]
         return bool(shards) and all(map(self._has_second_voter, shards))
 
     def _has_second_voter(self, shard: Shard) -> bool:
-        """Voters among which one is lost may be those from before the recovery."""
+        """Whether a shard has several voters.
+
+        A set that includes a fenced node may predate the recovery, and does not count.
+        """
         return len(shard.replicas) > 1 and self._barred.isdisjoint(place.node for place in shard.replicas)

@@ -1,15 +1,15 @@
-"""Splits this node's shards as the shard map plans it, and cleans up afterwards. `cluster.shard.split` has the log entry.
+"""Executes the splits that the shard map plans for this node's shards. `cluster.shard.split` defines the log entry.
 
     the system shard plans a split
-        -> every replica copies the documents of the new shard, in slices
-        -> the leader appends the entry, and every replica applies it: the new shard exists
-        -> the new shard's leader reports the split to the system shard, once a majority has the new shard
-        -> every replica of the old shard erases the documents that left it, in slices
+        -> every replica of the parent copies the child's documents, in slices
+        -> the leader appends the split entry, and every replica applies it: the child exists
+        -> the child's leader reports the split to the system shard, once a majority has the child
+        -> every replica of the parent erases the documents that moved, in slices
 
-A plan stays in the shard map until the split is reported. So no progress needs to be stored for it: any leader can see from its
-own replicas which step comes next.
+A plan stays in the shard map until the split is reported. No progress needs to be stored, because any leader can derive the
+next step from its own replicas.
 
-Invariant: each slice is small, and there is a pause before the next one, so neither copying nor erasing delays a turn.
+Invariant: slices are small and separated by pauses, so neither copying nor erasing delays a turn.
 """
 
 from __future__ import annotations
@@ -30,22 +30,22 @@ from cluster.shard.split import obstacle, prepare, propose
 from cluster.shardmap.map import ShardMap, Split
 
 PAUSE_MS = 10.0
-"""Time between two slices."""
+"""The pause between two slices."""
 
 REPORT_AGAIN_MS = 250.0
-"""Time between two reports to the system shard that a split is done, and between two looks at whatever waits."""
+"""The interval between reports of a finished split to the system shard, and between retries of blocked steps."""
 
 INHERITS_MS = 2_000.0
-"""After this time without a slice, the new shard stops counting on the old one for its history."""
+"""After this long without a slice, the child stops expecting its history from the parent."""
 
 _NEVER = float("inf")
 
 
 class SplitExecutor:
-    """Runs all splits that concern this node.
+    """A background task that executes the shard splits on this node, and cleans up after them.
 
-    locate: makes this node look for a shard's leader.
-    report: proposes to the system shard that a split is done. The new shard's leader calls it.
+    locate: starts a search for a shard's leader.
+    report: proposes to the system shard that a split is finished. Called on the child's leader.
     """
 
     def __init__(
@@ -70,31 +70,34 @@ class SplitExecutor:
         self._divergences = divergences
         self._plans: tuple[Split, ...] = ()
         self._forgotten: list[Split] = []
-        """Splits that happened, and that the system shard has lost in a recovery."""
+        """Completed splits that the system shard lost in a recovery."""
         self._copying: dict[ShardId, None] = {}
-        """Shards that copy the documents of a new shard."""
+        """The shards that are copying documents for a child."""
         self._copies_due = False
-        """Whether one of them may have a slice or a step to do. Else they wait, as for a majority, and go with the reports."""
+        """Whether any of them may have work to do. Otherwise they are blocked, for example on a quorum, and retry with the
+        reports.
+        """
         self._erasing = {shard: left for shard, each in context.replicas.items() if (left := each.stored.leaving) is not None}
-        """Shards that erase documents which left them."""
+        """The shards that are erasing documents that moved to a child."""
         self._waiting: set[ShardId] = set()
-        """Those of them that could not go on. That may last long, so they are looked at only with the reports."""
+        """The erasing shards that are blocked. That can last long, so they retry only with the reports."""
         self._given: dict[ShardId, dict[ShardId, ShardReplica]] = {}
-        """For each of them, the replicas that got history from it because nobody else gave it."""
+        """For each erasing shard, the replicas that took history from it because no other replica supplied it."""
         self._due_ms = 0.0
         self._report_due_ms = 0.0
         self.decided()
 
     @property
     def deadline_ms(self) -> float:
-        """When `tick` has something to do."""
+        """When `tick` next has work to do."""
         if self._copies_due or len(self._erasing) > len(self._waiting):
             return self._due_ms
         return self._report_due_ms if self._plans or self._copying or self._forgotten or self._waiting else _NEVER
 
     def decided(self) -> None:
-        """Take the planned splits of the newest shard map. Copies for a plan that is gone are erased, unless this node's
-        replica still has to apply the entry of that split.
+        """Adopt the planned splits of the latest shard map.
+
+        Copies for a plan that no longer exists are erased, unless the local replica has yet to apply that split.
         """
         shard_map = self._metadata.current.shard_map
         before = self._plans
@@ -112,7 +115,7 @@ class SplitExecutor:
         self._forgotten = self._missing_from(ShardMap(shard_map)) if shard_map is not None and recovered else []
 
     def _missing_from(self, known: ShardMap) -> list[Split]:
-        """The splits that bring the shards of this node into a map that neither has nor plans them."""
+        """Return the splits that would add this node's shards to a map that neither lists nor plans them."""
         planned = {split.child for split in self._plans}
         missing = [each.shard for shard, each in self._replicas.items() if known.get(shard) is None and shard not in planned]
         return [
@@ -123,7 +126,7 @@ class SplitExecutor:
         ]
 
     def look_at(self, replica: ShardReplica) -> None:
-        """Note that a replica copies documents for a split, or has documents to erase after one."""
+        """Track a replica that is copying documents for a split, or has documents to erase after one."""
         if replica.split_staging is not None:
             self._copying[replica.id] = None
             self._copies_due = True
@@ -134,7 +137,7 @@ class SplitExecutor:
         self._waiting.discard(replica.id)
         self._divergences.reset(replica)
         self._divergences.reports.divided(replica, leaving.heir.shard)
-        if leaving.heir.shard == NO_HEIR:  # a snapshot brought the state after the split: the copies are not needed
+        if leaving.heir.shard == NO_HEIR:  # a snapshot delivered the state after the split, so the copies are not needed
             for shard in self._router.map.starting_in(replica.cache.interval[1], leaving.heir.end):
                 self._forget_copies(shard.shard)
 
@@ -146,8 +149,9 @@ class SplitExecutor:
         self._router.apply_split(split, child.shard.end, child.shard.configured, child.shard.replicas)
 
     def tick(self, now_ms: float) -> None:
-        """Do the next slice or step of every split. Call it only when every batch has been written: copies are read from the
-        storage engine.
+        """Do the next slice or step of every split.
+
+        Call this only when all batches have been written, because the copies are read from the storage engine.
         """
         if now_ms < self.deadline_ms:
             return
@@ -164,7 +168,7 @@ class SplitExecutor:
         for split in self._plans:
             replica = self._replicas.get(split.shard)
             if replica is None or replica.split_staging is not None or replica.stored.clears:
-                continue  # an earlier split of this replica may still need what is copied
+                continue  # an earlier split of this replica may still need the copied data
             if split.at < replica.cache.interval[1] and not replica.health.failed:
                 with self._work_for(replica):
                     prepare(replica, split)
@@ -183,10 +187,10 @@ class SplitExecutor:
             self._locate(child.id)  # counts as use of the shard, so that it elects a leader
 
     def _copy(self, shard: ShardId, now_ms: float) -> None:
-        """Copy the next slice. When all is copied, the leader proposes the entry that splits the shard.
+        """Copy the next slice. When the copy is complete, the leader proposes the split entry.
 
-        A replica that lags behind copies when it gets to the entry, even if the shard map shows the split as done by then. One
-        that differs from the others copies too: it is repaired when it has applied as much as they have.
+        A lagging replica copies when it reaches that entry, even if the shard map already shows the split as finished. A
+        diverged replica copies too, because it is repaired only after it has caught up with the others.
         """
         replica = self._replicas.get(shard)
         staging = replica.split_staging if replica is not None else None
@@ -203,10 +207,12 @@ class SplitExecutor:
                 self._copy_slice(replica, staging, now_ms)
 
     def _yield_to_loaded(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
-        """A recovery has created the new shard here, and copies would overwrite it. It stays if its base is complete."""
+        """Handle a child that a recovery has created here, which the copies would overwrite. It is kept if its base is
+        complete.
+        """
         child = self._replicas.get(staging.split.child)
         if child is None:
-            return  # it is being opened again
+            return  # it is being reopened
         if child.raft.configuration.voters:
             staging.superseded = True
             if replica.retry_apply():
@@ -231,14 +237,15 @@ class SplitExecutor:
             self._replica_changed(replica, now_ms)
 
     def _erase(self, shard: ShardId, now_ms: float) -> None:
-        """Erase the next slice of documents that left a shard."""
+        """Erase the next slice of the documents that moved out of a shard."""
         replica = self._replicas.get(shard)
         leaving = replica.stored.leaving if replica is not None else None
         if replica is None or leaving is None:
             del self._erasing[shard]
             self._given.pop(shard, None)
             return
-        if replica.health.damaged or any(each.health.failed for each in self._replicas.values()):  # an heir could not write
+        # a failed child could not write
+        if replica.health.damaged or any(each.health.failed for each in self._replicas.values()):
             self._waiting.add(shard)
             return
         leaving.heir = self._as_now(leaving.heir)
@@ -268,7 +275,9 @@ class SplitExecutor:
                 self._inherited(child, leaving, done=done)
 
     def _inherited(self, child: ShardReplica, leaving: SplitLeftovers, *, done: bool) -> None:
-        """Note what the new shard still lacks. If a snapshot has come between, it gets all from its other replicas."""
+        """Record which history the child is still missing. After an intervening snapshot, it fetches all from its other
+        replicas.
+        """
         lacking = child.stored.lacking
         if lacking is None or lacking.first:
             return
@@ -281,8 +290,10 @@ class SplitExecutor:
             child.stored.lack_only(leaving.heir.whole_through, leaving.gaps_through, self._turn)
 
     def _heir_of(self, replica: ShardReplica, document: DocumentId) -> ShardId | None:
-        """Who gets a history that the new shard does not inherit (`HeirOf`). It may be the only copy. So it stays until the
-        replica of the document's shard on this node has it from the others, or has asked them in vain.
+        """Choose the recipient of a history that the child does not inherit (`HeirOf`).
+
+        It may be the only copy, so it is kept until the local replica of the document's shard has fetched it from its peers, or
+        has failed to.
         """
         known = self._router.map
         owner = known.shard(known.shard_of(document.space, document.key))
@@ -290,7 +301,7 @@ class SplitExecutor:
         if here is None:
             return NO_HEIR if owner.replica_on(self._node) is None else None
         if not here.applied or not here.cache.owns(document.space, document.key):
-            return None  # its snapshot is still to come, or the map lacks a split
+            return None  # its snapshot is pending, or the map is missing a split
         if here.stored.lacking is None or here.stored.lacking.first:
             return NO_HEIR
         if not here.stored.asked_in_vain:
@@ -301,8 +312,9 @@ class SplitExecutor:
         return here.id
 
     def _as_now(self, heir: SplitChild) -> SplitChild:
-        """The new shard, as far as this node still holds it. It may have been split or removed here, and nobody would ever
-        erase history that it gets and does not own.
+        """Narrow the child to the range that this node still holds.
+
+        The child may have been split or removed here, and history that it received outside its range would never be erased.
         """
         record = self._held.records.get(heir.shard) if heir.shard != NO_HEIR else None
         return heir if record is None else replace(heir, end=min(heir.end, record.shard.end if record.replica else 0))

@@ -1,10 +1,10 @@
-"""Describes what this node has on its disk to a recovery, and refuses a plan that would erase more than it says.
+"""Describes this node's replicas to a recovery, and rejects a plan that would erase more data than it declares.
 
-A replica counts whether or not it runs, and whether or not it knows its configuration. If a reserve is set aside for it, the
-one with the newer log counts.
+A replica counts even if it is not running or has no configuration. If a reserve is set aside for it, whichever has the newer
+log counts.
 
-Invariant: a recovery goes on only if no replica here has more of a hash range than the source with which that range continues,
-unless the plan names the replica as forfeited. The check does not rely on how the planner has chosen.
+Invariant: a recovery proceeds only if no local replica has newer data for a hash range than that range's source, unless the
+plan lists the replica as forfeited. This check is independent of the planner's logic.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ from cluster.storage.records import RecordStore
 from cluster.storage.refused_heals import RefusedHeal
 
 READ_BYTES = 1024 * 1024
-"""Entries or records that are read at a time."""
+"""The size of one read of entries or checkpoints."""
 ReadRecord = Callable[[DocumentId], bytes | None]
 
 
 class Survivors:
-    """The replicas of one node, as a recovery sees them."""
+    """The inventory of one node's replicas and reserves, which a quorum recovery uses to choose and verify its sources."""
 
     def __init__(
         self,
@@ -65,15 +65,15 @@ class Survivors:
         self._refused_heals = refused_heals
 
     def surveyed(self) -> tuple[SurvivingReplica, ...]:
-        """All replicas that have something, with the details that only the planner needs."""
+        """Describe all replicas that hold data, including the details that only the planner needs."""
         refused = []
-        with suppress(StorageDamaged):  # a damaged note must not keep the last copy from a recovery
+        with suppress(StorageDamaged):  # a corrupt note must not exclude the last copy from a recovery
             refused = self._refused_heals()
         stored = filter(None, map(self._stored, sorted(self._held.records)))
         return tuple([self._detailed(each, refused) for each in stored])
 
     def stranded(self) -> Iterator[StrandedReserve]:
-        """The ranges that a reserve has beyond the newer replica for which it is set aside."""
+        """Yield the hash ranges that a reserve covers beyond the newer replica for which it was set aside."""
         for shard, aside in sorted(self._held.aside.items()):
             salvage, shown = self._aside.salvage(shard), self._stored(shard)
             if isinstance(salvage, Salvage) and shown is not None:
@@ -82,7 +82,7 @@ class Survivors:
                     yield StrandedReserve(shard, shown.end, reserve.end, reserve.line, reserve.extent.index)
 
     def check_covered(self, continuations: Sequence[Continuation]) -> None:
-        """Raise StaleConfiguration if a replica of one of these shards has more than what is to take its place."""
+        """Raise StaleConfiguration if a local replica of one of these shards has newer data than its planned replacement."""
         ranged = sorted([each for each in continuations if each.end], key=lambda each: each.start)
         starts, ends = [each.start for each in ranged], [each.end for each in ranged]
         for own in continuations:
@@ -90,18 +90,18 @@ class Survivors:
                 continue
             start = self._held.records[own.shard].shard.start
             overlapping = ranged[bisect_right(ends, start) : bisect_left(starts, replica.end)]
-            # The log of a descendant has all that this replica had of the descendant's range.
+            # A descendant's log includes everything that this replica had of the descendant's range.
             for each in [own, *[each for each in overlapping if each.log_start <= start]]:
                 if replica.has_more_than(each.extent):
                     has = f"{self._node} has entries of shard {own.shard} up to {replica.extent.index}"
-                    keeps = f"the plan would erase them, and continue shard {each.shard} from entry {each.extent.index}"
+                    keeps = f"the plan would erase them and continue shard {each.shard} from entry {each.extent.index}"
                     raise StaleConfiguration(f"{has}: {keeps}", index=replica.extent.index)
 
     def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:
-        """Read a replica's next records after the name `after`. Returns the last name; b"" at the end. The first call also
-        reads the entries that the replica has yet to apply.
+        """Read a replica's next checkpoints after the name `after`, and return the last name, or b"" at the end.
 
-        Raises NoReplica, or StorageDamaged: then later surveys report the damage.
+        The first call also reads the entries that the replica has not applied yet. Raises NoReplica, or StorageDamaged, in
+        which case later surveys report the corruption.
         """
         replica = self._replicas.get(shard)
         if replica is None or self.prefers_aside(shard):
@@ -121,7 +121,7 @@ class Survivors:
             raise
 
     def _verify_salvage(self, shard: ShardId, after: bytes) -> bytes:
-        """A salvage has read all its entries."""
+        """Like `verify`, for a stopped replica. Salvaging it has already read all its entries."""
         is_aside = self.prefers_aside(shard)
         salvage = self._aside.salvage(shard) if is_aside else self._lost_logs.salvage(shard)
         if not isinstance(salvage, Salvage):
@@ -136,7 +136,7 @@ class Survivors:
             raise
 
     def prefers_aside(self, shard: ShardId) -> bool:
-        """Whether a reserve that is set aside is this node's best copy of a shard. Raises what `_stored` raises."""
+        """Whether a reserve that is set aside is this node's best copy of a shard. Raises like `_stored`."""
         return self._better_aside(shard) is not None
 
     def _better_aside(self, shard: ShardId) -> SurvivingReplica | None:
@@ -147,7 +147,10 @@ class Survivors:
         return found if successor is None or found.newness >= successor.newness else None
 
     def _stored(self, shard: ShardId) -> SurvivingReplica | None:
-        """None if the disk has nothing of the shard. Raises StaleConfiguration while its replica is about to be opened."""
+        """Describe the best local copy of a shard, if any.
+
+        Raises StaleConfiguration while its replica is about to be opened.
+        """
         return self._better_aside(shard) or self._in_place(shard)
 
     def _in_place(self, shard: ShardId) -> SurvivingReplica | None:
@@ -159,7 +162,7 @@ class Survivors:
             is_detached = not configuration.voters or (bool(record.lost) and replica.replica not in members_of(configuration))
             found = dataclasses.replace(surviving(replica), detached=is_detached)
         elif record.replica:
-            raise StaleConfiguration(f"{self._node} has yet to open its replica of shard {shard}")
+            raise StaleConfiguration(f"{self._node} has not opened its replica of shard {shard} yet")
         elif (salvage := self._lost_logs.salvage(shard)) is not None:
             found = _salvaged(record, salvage)
         else:
@@ -180,7 +183,7 @@ class Survivors:
         return dataclasses.replace(found, splits=splits, outvoted=tuple(self._outvoted(shard, read, refused)))
 
     def _outvoted(self, shard: Shard, read: ReadRecord, refused: list[RefusedHeal]) -> Iterator[DocumentEntry]:
-        """A split may have moved a document since its report."""
+        """Yield the documents on which this replica was outvoted and not repaired, even if a split has moved them."""
         for each in self._reports.open.values():
             document = DocumentId(*each.name)
             is_here = each.shard == shard.shard or (each.shard != SYSTEM_SHARD and _owns(shard, document))
@@ -192,7 +195,7 @@ class Survivors:
 
 
 def surviving(replica: ShardReplica) -> SurvivingReplica:
-    """Describe a replica that runs, so that the plan can choose the newest of those that survived."""
+    """Describe a running replica, so that the planner can choose the newest survivor."""
     raft, health = replica.raft, replica.health
     now, is_sound = raft.configuration, not (health.damaged or health.diverged)
     halted = halted_at(replica)
@@ -211,10 +214,10 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
 
 
 def _salvaged(record: Held, salvage: Salvage | Unsalvageable) -> SurvivingReplica:
-    """Describe a replica whose log is lost, or a reserve, as it is once a recovery has revived it."""
+    """Describe a replica whose log is lost, or a reserve, as it would be after a recovery revives it."""
     shard = record.shard
     if isinstance(salvage, Salvage):
-        term = max(salvage.term, record.term)  # that of a reserve shows the recovery that removed it
+        term = max(salvage.term, record.term)  # a reserve's term reveals the recovery that removed it
         found = _configured(shard.shard, salvage.configuration, term, salvage.last_term, salvage.last_index)
         found = dataclasses.replace(
             found, commit_index=salvage.applied, applied=salvage.applied, damaged_through=salvage.damaged_through
@@ -240,7 +243,7 @@ def _owns(shard: Shard, document: DocumentId) -> bool:
 
 
 def _has_reached(read: ReadRecord, document: DocumentId, epoch: int) -> bool:
-    """Whether a document is in this epoch or a later one. An outvoted replica leaves its own only with the majority's state."""
+    """Whether a document has reached `epoch`. An outvoted replica leaves its epoch only by adopting the majority's state."""
     with suppress(StorageDamaged):
         stored = read(document)
         return stored is not None and decode_head(stored).epoch >= epoch
@@ -248,7 +251,7 @@ def _has_reached(read: ReadRecord, document: DocumentId, epoch: int) -> bool:
 
 
 def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
-    """The commands that a replica has run, although its log has an isolation of them that is not committed here."""
+    """Yield the commands that a replica has run even though its log has a locally uncommitted isolation of them."""
     for each in replica.isolations.logged:
         isolation, name = each.isolation, (each.isolation.space, each.isolation.key)
         has_passed = isolation.index <= replica.applied and name not in replica.cache.parked
@@ -257,7 +260,7 @@ def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
 
 
 def _unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:
-    """See `SurvivingReplica.splits`. The plan must know them all, however long the log is."""
+    """Yield the values of `SurvivingReplica.splits`. The planner needs all of them, however long the log is."""
     for run in _readable(replica.raft, LogIndex(max(replica.applied, replica.raft.snapshot.index) + 1)):
         for index, payload in enumerate(run.payloads, run.first_index):
             if payload and payload[0] == SPLIT_MARK and (at := decode_split(payload).split.at) > replica.cache.interval[0]:
@@ -265,13 +268,13 @@ def _unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:
 
 
 def _read_records(records: RecordStore, after: bytes) -> bytes:
-    """Returns the last name of the next records; b"" at the end. Raises StorageDamaged."""
+    """Read the next checkpoints and return the last name, or b"" at the end. Raises StorageDamaged."""
     pieces = records.scan_all(records.generation, after, READ_BYTES)
     return pieces[-1][0] if pieces else b""
 
 
 def _read_unapplied(replica: ShardReplica) -> None:
-    """Raises StorageDamaged. The replica does not need the entries that all its records contain."""
+    """Read the entries that the replica still needs, skipping those that all checkpoints include. Raises StorageDamaged."""
     raft = replica.raft
     first = max(replica.applied, raft.snapshot.index, replica.cache.written_through) + 1
     while first <= raft.last_index:
@@ -279,7 +282,7 @@ def _read_unapplied(replica: ShardReplica) -> None:
 
 
 def _readable(raft: Raft, first: LogIndex) -> Iterator[Run]:
-    """The entries from `first` on, without the damaged ones. A replica never applies those."""
+    """Yield the entries from `first` onward, skipping corrupt ones, which a replica never applies."""
     is_damaged = False
     while first <= raft.last_index:
         try:

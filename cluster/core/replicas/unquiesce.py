@@ -1,12 +1,13 @@
-"""Wakes quiescent groups when liveness has news that concerns them: a few each turn, and those in use first.
+"""Wakes quiescent Raft groups after a relevant change in node liveness: a few per turn, and those in use first.
 
-A quiescent group has no timer (`cluster.raft.quiescence`): it relies on what its node's liveness said when it fell asleep.
-`NodeLiveness` reports whatever may end that, about a node or about single groups, and every group that it concerns is queued
-here. When a node dies or comes back that can be thousands of groups, and each may elect a leader. So each turn looks at some of
-them and wakes a few, and groups in use, which are awake, are served in between. A group that a client uses goes to the front.
+A quiescent group has no timer (`cluster.raft.quiescence`), and relies on its node's view of liveness at the time it became
+quiescent. `NodeLiveness` reports every change that may invalidate that view, for a node or for individual groups, and each
+affected group is queued here. When a node fails or returns, thousands of groups can be affected, and each may hold an election.
+Each turn therefore examines some groups and wakes a few, so that awake groups are still served in between. A group that a
+client uses moves to the front.
 
-Invariant: from the moment of the news until it wakes, every group that the news concerns is in a queue, or will be looked at.
-Whether a woken group has anything to do is for its Raft core to find out.
+Invariant: from a change until it wakes, every affected group is either queued or waiting to be examined. The group's Raft core
+then determines whether there is anything to do.
 """
 
 from __future__ import annotations
@@ -23,11 +24,15 @@ WAKES_PER_TURN = 32
 """An election costs each of three nodes about a millisecond, so a turn with this many stays far below a heartbeat interval."""
 
 LOOKED_AT_PER_TURN = 1024
-"""This takes a few milliseconds."""
+"""Examining this many groups takes a few milliseconds."""
 
 
 class _NodeNews:
-    """Something changed at a node. restarted: whether its process did. shards: those to be looked at, the next one last."""
+    """A change in a peer's liveness, with the groups that have not been examined for it yet.
+
+    restarted: whether the peer's process restarted.
+    shards: the groups to examine, in reverse order.
+    """
 
     __slots__ = ("node", "restarted", "shards")
 
@@ -38,8 +43,10 @@ class _NodeNews:
 
 
 class Unquiescer:
-    """Two queues of groups to wake: those in use, and the others. Each group is queued with the nodes that were restarted:
-    followers there have forgotten what was not durable, so the leader must ask them again.
+    """A background task that wakes quiescent Raft groups at a limited rate, giving priority to groups that clients use.
+
+    Each group is queued with the nodes that restarted. Followers there have lost their volatile state, so the leader must probe
+    them again.
     """
 
     def __init__(self, context: CoreContext) -> None:
@@ -52,30 +59,30 @@ class Unquiescer:
         self._news: deque[_NodeNews] = deque()
         self._in_use: OrderedDict[ShardId, set[NodeId]] = OrderedDict()
         self._waiting: OrderedDict[ShardId, set[NodeId]] = OrderedDict()
-        self.deadline_ms = math.inf  # nothing here waits for a time
+        self.deadline_ms = math.inf  # this task has no timers
 
     @property
     def pending(self) -> int:
-        """How many groups are queued, or wait to be looked at."""
+        """The number of groups that are queued or waiting to be examined."""
         return len(self._in_use) + len(self._waiting) + sum(len(news.shards) for news in self._news)
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn looks at a group or wakes one."""
+        """Whether the next turn examines or wakes a group."""
         return bool(self._news or self._in_use or (self._waiting and self._schedule.room_to_stand))
 
     def hasten(self, shard: ShardId) -> None:
-        """A client uses this group: if it is queued, it wakes before those that nobody uses."""
+        """Prioritize a queued group because a client is using it."""
         for news in self._news:
             if shard in news.shards:
                 del news.shards[shard]
                 self._look_at(shard, news)
         if shard in self._waiting:
             self._in_use[shard] = self._waiting.pop(shard)
-            self._schedule.parts_called = True  # it needs no room to stand any more
+            self._schedule.parts_called = True  # it is now exempt from the limit on concurrent elections
 
     def tick(self, now_ms: float) -> None:
-        """Queue the groups that there is news for, and wake the next ones."""
+        """Queue the groups that liveness changes affect, and wake the next few."""
         if self._liveness.has_news:
             self._hear()
         if not self.busy:
@@ -93,7 +100,7 @@ class Unquiescer:
             self._replica_changed(replica, now_ms)
 
     def _hear(self) -> None:
-        """Queue every quiescent group that the news concerns, and every group that must ask a restarted peer what it has."""
+        """Queue every affected quiescent group, and every group that must probe a restarted peer."""
         news = self._liveness.take_news()
         for shard in sorted(news.shards):
             replica = self._replicas.get(shard)
@@ -103,7 +110,7 @@ class Unquiescer:
             self._news.append(_NodeNews(node, node in news.restarted, list(self._replicas)))
 
     def _look_at_next(self) -> None:
-        """Look at the next groups that news of a node may concern."""
+        """Examine the next groups that a change in a node's liveness may affect."""
         for _ in range(LOOKED_AT_PER_TURN):
             while self._news and not self._news[0].shards:
                 self._news.popleft()
@@ -115,19 +122,19 @@ class Unquiescer:
 
     def _look_at(self, shard: ShardId, news: _NodeNews) -> None:
         replica = self._replicas.get(shard)
-        # A group that is awake now may have slept when the connection to the earlier process was lost.
+        # A group that is awake now may have been quiescent when the connection to the previous process was lost.
         if replica is not None and (replica.raft.asleep or news.restarted) and _concerns(replica, news.node):
             restarted = self._enqueue(shard)
             if news.restarted:
                 restarted.add(news.node)
 
     def _enqueue(self, shard: ShardId) -> set[NodeId]:
-        """Returns the restarted nodes noted for the group, to be added to."""
+        """Queue a group, and return its mutable set of restarted nodes."""
         in_use = self._in_use.get(shard)
         return in_use if in_use is not None else self._waiting.setdefault(shard, set())
 
     def _take(self) -> dict[ShardId, set[NodeId]]:
-        """The groups to wake now. While as many elections run as are allowed at a time, only groups in use."""
+        """Dequeue the groups to wake now. At the limit on concurrent elections, only groups in use are woken."""
         taken: dict[ShardId, set[NodeId]] = {}
         for queue, limit in (
             (self._in_use, WAKES_PER_TURN),
@@ -140,7 +147,7 @@ class Unquiescer:
 
 
 def _concerns(replica: ShardReplica, node: NodeId) -> bool:
-    """Whether a quiescent replica relies on what was known of `node`, or waits for it."""
+    """Whether a quiescent replica depends on the liveness of `node`, or is waiting for it."""
     if replica.leads or replica.raft.leader is None:
         return replica.members.replica_on(node) is not None
     return replica.leader_node == node

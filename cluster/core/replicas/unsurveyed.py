@@ -1,10 +1,10 @@
-"""Protects the replicas of a node that a recovery has neither surveyed nor declared lost.
+"""Protects the replicas of a node that a recovery neither surveyed nor declared lost.
 
-A recovery accounts for every node that a survivor knows. But if the survivors missed the join of a node, they cannot know that
-it has newer replicas. The recovered shards would replace those like any outdated ones, and no operator has agreed to that.
+A recovery accounts for every node that a survivor knows. If the survivors missed a node's join, they cannot know that it has
+newer replicas. The recovered shards would replace those like any stale replicas, without the operator's consent.
 
-So such a node stops when it learns of the recovery, and keeps its data. It knows that it was not surveyed because every
-surveyed node bars the lost nodes before the recovery is recorded.
+Such a node therefore stops when it learns of the recovery, and keeps its data. It can tell that it was not surveyed, because
+every surveyed node fences the lost nodes before the recovery is recorded.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from cluster.shardmap.recoveries import Recovery
 
 
 def missed_recovery(known: ClusterMetadata, offered: ClusterMetadata, node: NodeId, barred: Set[NodeId]) -> Recovery | None:
-    """A recovery of the system shard that is new to a node, and that has not accounted for it. Only those can lose a join.
+    """Return a newly learned recovery of the system shard that did not account for this node. Only those can lose a join.
 
-    Releases before 0.4 did not survey all nodes, so their recoveries do not count. They leave `next_shard` unset.
+    Releases before 0.4 did not survey all nodes, so their recoveries are ignored. They leave `next_shard` unset.
     """
     if offered.version <= known.version or not offered.next_shard:
         return None
@@ -32,16 +32,17 @@ def missed_recovery(known: ClusterMetadata, offered: ClusterMetadata, node: Node
 
 
 def why_stopped(node: NodeId, recovery: Recovery) -> str:
-    """The error message of a node that has missed this recovery."""
+    """Return the error message for a node that missed this recovery."""
     return (
         f"the cluster was recovered without {', '.join(recovery.lost)} by nodes that did not know {node}. Its replicas may "
-        f"have acknowledged commands that the cluster lacks: keep its data directory, and run `moot node decommission {node}`"
+        f"have acknowledged commands missing from the cluster: keep its data directory and run `moot node decommission {node}`"
     )
 
 
 def follows_unknown_recovery(shard: ShardId, term: Term, own: Term, replica: ReplicaId, known: ClusterMetadata) -> bool:
-    """Whether a term shows a recovery of a shard since this replica's `own` term, of which its node has no record yet.
-    Until the record arrives, `missed_recovery` cannot decide.
+    """Whether `term` reveals a recovery of the shard after the replica's `own` term that this node has no record of yet.
+
+    `missed_recovery` cannot decide until the record arrives.
     """
     return skips_terms(own, term) and not any(
         row.shard == shard and row.replica > replica for each in known.recoveries for row in each.shards

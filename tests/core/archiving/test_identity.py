@@ -135,7 +135,7 @@ def test_a_damaged_id_is_reported_with_its_remedy() -> None:
     world, store = used()
     store.objects[IDENTITY] = b"rotten"
     store.run(CHECK_MS + 100)
-    assert "is damaged: its digest does not fit; delete it there" in findings(world)[0]
+    assert "digest mismatch; delete it" in findings(world)[0]
     emptied(store)
     until_complete(store)
 

@@ -342,7 +342,7 @@ def test_a_copy_of_the_data_directory_ends_archiving() -> None:
     add(client, store, 3)
     archiver = leader_of(world, shard_of(world)).core.archiver
     archiver.uploads.taken_by_another("log/x")
-    assert "log/x has other content" in archiver.uploads.ended
+    assert "log/x already exists with different content" in archiver.uploads.ended
     store.away = False
     store.run(70_000)
     assert archiver.take_uploads() == []
