@@ -59,14 +59,14 @@ def test_the_parts_are_known_from_the_start_of_an_object() -> None:
 
 
 def test_an_object_of_another_cluster_is_refused() -> None:
-    with pytest.raises(ArchiveDamaged, match="of cluster 00ff, not of 11"):
+    with pytest.raises(ArchiveDamaged, match="cluster 00ff, not 11"):
         unseal("log/x", seal(CLUSTER, 2, [], []), "11", list[LogPart])
 
 
 @pytest.mark.parametrize(
     ("wrong", "why"),
     [
-        (piece(5, (1, [b"a"]), last=6), "ends at entry 5, not 6"),
+        (piece(5, (1, [b"a"]), last=6), "entry 5 instead of 6"),
         ((PIECES[0][0], [PIECES[0][1][1]]), "entry 5 is missing"),
         ((PIECES[0][0], [Run(LogIndex(5), Term(1), [])]), "entry 5 is missing"),
     ],

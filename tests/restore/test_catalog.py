@@ -288,7 +288,7 @@ def test_entries_that_differ_are_not_used() -> None:
     bucket = Bucket()
     one, other = bucket.log(1, 10), bucket.log(5, 12, payload=encode_entry(Entry(1, 7, bytes(32), [])))
     catalog = bucket.catalog()
-    assert f"{one} and {other} have different entries 5 to 10 of shard 1" in catalog.problems[one]
+    assert f"{one} and {other} disagree on entries 5 to 10 of shard 1" in catalog.problems[one]
     assert catalog.pasts()[1][ShardId(1)] == "the archive has no usable data for shard 1"
 
 

@@ -313,7 +313,9 @@ def test_a_base_right_after_a_gap_is_restored_with_a_warning() -> None:
         store.run(300)
     bank.keep_entries(shard, store.bases(shard)[-1][0].point + 1)
     forget_bases(store, bank.shard_of(a), store.bases(bank.shard_of(a))[0][1].through)  # a later one would vouch for the cut
-    assert bank.plan().unverified == [f"the base of shard {shard} contains recent entries that the archived log lacks"]
+    assert bank.plan().unverified == [
+        f"the base of shard {shard} contains recent entries that are missing from the archived log"
+    ]
     assert bank.restored().coins(a, b) == [FULL - 40, FULL + 40]
     bank.world.set_clocks(2 * CLOCK_SKEW_MS)
     bank.pay(a, a)

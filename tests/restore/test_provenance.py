@@ -30,12 +30,12 @@ def lose_majority(world: World, survivor: str = "n1", *, restart: bool = False) 
 
 def check_refused(store: Store, lost: list[str], why: str) -> None:
     """The recovery is refused, and the one that the error recommends keeps the survivor's state."""
-    with pytest.raises(ForeignArchive, match=f"{why}.*ecover without --archive"):
+    with pytest.raises(ForeignArchive, match=f"{why}.*omitting --archive"):
         run_command(command(store.world, *lost, store=store).plan(), store.world.run)
     assert not any(each.archived for each in recover(store.world, *lost).shards)
 
 
-@pytest.mark.parametrize(("restart", "why"), [(False, "does not accept its archive"), (True, "has found commands there")])
+@pytest.mark.parametrize(("restart", "why"), [(False, "has rejected its archive"), (True, "has found archived commands")])
 def test_the_verdict_of_a_survivor_refuses_the_archive(restart: bool, why: str) -> None:
     world, store = gone_back(10)
     store.run(3_000)

@@ -242,7 +242,7 @@ def test_without_a_replica_isolation_needs_agreement_and_raises_the_epoch(restar
     assert lost.failure is None
     world.cut_off(strong.name)
     await_kind(asked, "command")
-    with pytest.raises(IsolationUnsafe, match=f"{strong.name} does not answer.*later commands of tally/a"):
+    with pytest.raises(IsolationUnsafe, match=f"{strong.name} does not respond.*later commands of tally/a"):
         order(asked, index)
     world.tell_system_at(asked.name, "require", {"protocol": 4})
     world.run(500)
