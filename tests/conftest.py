@@ -1,4 +1,4 @@
-"""Shared setup of all suites: the plugins of `tests/harness`, fast collection, the order of files, and the time per suite."""
+"""Shared setup for all suites: the `tests/harness` plugins, fast collection, file order, and per-suite timing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Measures the cost of a call without a clock."""
+"""A helper that measures the cost of a call in executed lines instead of time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Small servers of tests. They leave no connection open: the warning of one would fail whichever test runs then."""
+"""Small test servers that close all their connections, because a leak warning would fail an unrelated test."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 class Listening(socket.socket):
-    """Listens at a port of this machine, and knows the connections that came in."""
+    """A socket that listens on a local port and tracks the connections that it accepts."""
 
     def __init__(self) -> None:
         super().__init__(fileno=socket.create_server(("127.0.0.1", 0)).detach())

@@ -1,4 +1,4 @@
-"""Bases are read as they were written, and only from their own place."""
+"""Tests for base backups: they round-trip, and can be read only under their own names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an archive contains is found whole, or not used."""
+"""Tests for archive objects: an object is either read intact or rejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The bytes of packs."""
+"""Tests for the encoding of packs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is outdated is known from names and headers alone; and never is anything that a moment of the last days needs."""
+"""Tests for archive retention, which finds expired objects by name and header and keeps all that the retention window needs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the tests of commands share."""
+"""Shared fixtures for the CLI tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes with prepared answers to admin calls, behind real gateways. Tests of commands use them instead of a cluster."""
+"""Fake nodes with scripted responses to admin calls, behind real gateways. CLI tests use them instead of a cluster."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ Said = dict[str, Any] | Exception
 
 
 class ScriptedNode(EchoBackend):
-    """A node with prepared answers. answers: by method, one for each call; the last one is repeated."""
+    """A fake node with scripted responses.
+
+    answers: the responses for each method, one per call; the last one repeats.
+    """
 
     def __init__(self, name: str) -> None:
         super().__init__()

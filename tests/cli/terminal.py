@@ -1,4 +1,4 @@
-"""Runs `moot` commands, in a process of its own (`moot`) or, which is faster, in this one (`called`)."""
+"""Helpers that run `moot` commands in a subprocess (`moot`) or, faster, in the current process (`called`)."""
 
 from __future__ import annotations
 

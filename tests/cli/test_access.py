@@ -1,4 +1,4 @@
-"""`moot authority`, `token`, `access` and `node invite`: what they ask the cluster, print and write."""
+"""Tests for `moot authority`, `token`, `access` and `node invite`: their requests, output and files."""
 
 from __future__ import annotations
 

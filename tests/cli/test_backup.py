@@ -1,4 +1,4 @@
-"""`moot backup`: what people see of an archive, and the directory that comes out of it."""
+"""Tests for `moot backup`: how it describes an archive, and the directory that it restores."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot bench`: how results are shown, and command lines that cannot work. tests/end_to_end/test_benchmarks.py measures."""
+"""Tests for the output and argument validation of `moot bench`. tests/end_to_end/test_benchmarks.py runs the benchmarks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot chaos gossip`: the keys of its figures, and its exit codes."""
+"""Tests for `moot chaos gossip`: the keys of its results, and its exit codes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot chaos privacy`: what it reports, and its exit codes."""
+"""Tests for the output and exit codes of `moot chaos privacy`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `moot chaos sim` prints about a sweep. tests/chaos/sim tests the simulator itself."""
+"""Tests for the sweep report of `moot chaos sim`. tests/chaos/sim tests the simulator itself."""
 
 from __future__ import annotations
 

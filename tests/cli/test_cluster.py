@@ -1,4 +1,4 @@
-"""Commands on a running local cluster: start, use, kill, restart, stop, and start again."""
+"""Tests for commands on a running local cluster: start, use, kill, restart, stop, and start again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot config show`: every setting with its value and source. Wrong values are refused with the legal ones."""
+"""Tests for `moot config show`: it lists each setting with its value and source, and rejects invalid values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot context`, and the options by which every command finds a secure cluster and proves who acts."""
+"""Tests for `moot context`, and for the options with which commands locate a secure cluster and authenticate."""
 
 from __future__ import annotations
 

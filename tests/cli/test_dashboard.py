@@ -1,4 +1,4 @@
-"""`moot dashboard`, and how `moot up` offers it."""
+"""Tests for `moot dashboard`, and for how `moot up` starts it."""
 
 from __future__ import annotations
 

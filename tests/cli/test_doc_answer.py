@@ -1,4 +1,4 @@
-"""`moot doc answer` says what is wrong with an answer before it asks a cluster. tests/manual types it as the tutorial does."""
+"""Tests that `moot doc answer` validates an answer before it contacts a cluster. tests/manual covers the tutorial's usage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot doc divergences` merges the reports of all nodes into one list, without values of documents."""
+"""Tests that `moot doc divergences` merges the reports of all nodes into one list that contains no document values."""
 
 from __future__ import annotations
 

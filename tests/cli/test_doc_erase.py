@@ -1,4 +1,4 @@
-"""`moot doc erase` says until when the disks and the archive still have something."""
+"""Tests that `moot doc erase` reports how long erased data remains on the disks and in the archive."""
 
 from __future__ import annotations
 

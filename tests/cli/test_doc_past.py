@@ -1,4 +1,4 @@
-"""`moot doc show`, `diff`, `why`, `audit`, `fork` and `repair --dry-run` on an exported file, without a cluster."""
+"""Tests for `moot doc show`, `diff`, `why`, `audit`, `fork` and `repair --dry-run` on an exported file, without a cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot doc thaw` asks all replicas for their state, and chooses an epoch after all of theirs."""
+"""Tests that `moot doc thaw` queries the state of all replicas and chooses an epoch higher than any of theirs."""
 
 from __future__ import annotations
 

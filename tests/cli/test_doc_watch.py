@@ -1,4 +1,4 @@
-"""How `moot doc watch` shows one step."""
+"""Tests for how `moot doc watch` formats one update."""
 
 from __future__ import annotations
 

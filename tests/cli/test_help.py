@@ -1,4 +1,4 @@
-"""The help of `moot`: every command has an example and its exit codes, and takes --json."""
+"""Tests for the help of `moot`: every command has an example, lists its exit codes, and accepts --json."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""JavaScript that cannot be joined to one module stays a component, which works too. test_wasm.py builds one that can."""
+"""Tests for the fallback to a component when JavaScript cannot be linked into one module.
+
+test_wasm.py covers the normal case.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Copies of the launcher process behave as new processes do."""
+"""Tests that processes forked from the launcher behave like newly started processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands that ask every node, when only one of them can be reached from here."""
+"""Tests for commands that query every node when only one node is directly reachable."""
 
 from __future__ import annotations
 

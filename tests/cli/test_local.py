@@ -1,4 +1,4 @@
-"""Local clusters on disk: ports and files are kept, and signals reach only processes of the cluster."""
+"""Tests for the on-disk state of local clusters: ports and files persist, and signals reach only the cluster's processes."""
 
 from __future__ import annotations
 

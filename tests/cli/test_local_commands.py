@@ -1,4 +1,4 @@
-"""`moot up` beside other commands in the same folder."""
+"""Tests for `moot up` running concurrently with other commands in the same directory."""
 
 from __future__ import annotations
 

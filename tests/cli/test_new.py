@@ -1,4 +1,4 @@
-"""`moot new` makes a project whose tests pass and whose code can be deployed; `moot dev` serves it."""
+"""Tests that `moot new` creates a project that passes its tests, can be deployed, and is served by `moot dev`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node whose disk was full begins again with all that its first process was given, unless it was told to stop."""
+"""Tests that a node whose disk was full restarts itself with its original inputs, unless it was asked to stop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot node drain` and `decommission`: their calls, output and exit codes."""
+"""Tests for `moot node drain` and `decommission`: their calls, output and exit codes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot node maintenance`: its calls, output and exit codes."""
+"""Tests for `moot node maintenance`: its calls, output and exit codes."""
 
 from __future__ import annotations
 

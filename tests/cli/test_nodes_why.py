@@ -1,4 +1,4 @@
-"""`moot nodes --why NODE`: the opinion of every node about one node, with the reasons."""
+"""Tests for `moot nodes --why NODE`, which shows every node's view of one node's health, with the reasons."""
 
 from __future__ import annotations
 

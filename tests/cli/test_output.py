@@ -1,4 +1,4 @@
-"""Failures of commands: the exit code for each kind of error, the state, and the next step."""
+"""Tests for how commands report failures: the exit code for each kind of error, the resulting state, and the next step."""
 
 from __future__ import annotations
 

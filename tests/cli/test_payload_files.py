@@ -1,4 +1,4 @@
-"""Parameters and patches from files, as editors, shells and phones write them. Nothing is sent here."""
+"""Tests for reading payloads and patches from files as editors, shells and phones encode them. No request is sent."""
 
 from __future__ import annotations
 

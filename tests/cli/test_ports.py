@@ -1,4 +1,4 @@
-"""Which ports a new local cluster gets."""
+"""Tests for port allocation for new local clusters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot up` finds the functions of its project, and passes on what they print."""
+"""Tests that `moot up` finds the worker functions of its project and forwards their output."""
 
 from __future__ import annotations
 

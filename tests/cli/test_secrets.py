@@ -1,4 +1,4 @@
-"""`moot secrets` makes secrets that a node takes, and tells which a node has without showing them."""
+"""Tests that `moot secrets` generates valid secrets, and identifies a node's secrets without revealing them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot up --secure`: commands and applications use it as a plain cluster, and strangers do not get in."""
+"""Tests for `moot up --secure`: it is used like a plain cluster, but rejects unauthenticated clients."""
 
 from __future__ import annotations
 

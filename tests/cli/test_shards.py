@@ -1,4 +1,4 @@
-"""`moot shards ...` finds the node that can answer, and merges the answers of several nodes."""
+"""Tests that `moot shards ...` finds the node that can respond, and merges the responses of several nodes."""
 
 from __future__ import annotations
 

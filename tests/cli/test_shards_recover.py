@@ -1,4 +1,4 @@
-"""`moot shards recover`: what it leaves behind."""
+"""Tests for the state that `moot shards recover` leaves behind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot shards time`: all nodes get the speed, and the answer says how long it takes."""
+"""Tests for `moot shards time`: it sends the clock rate to all nodes and reports how long the correction takes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Plans of deployments on the command line."""
+"""Tests for deployment plans on the command line."""
 
 from __future__ import annotations
 

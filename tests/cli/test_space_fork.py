@@ -1,4 +1,4 @@
-"""`moot space fork` copies documents from a restored node, and `moot doc repair --like` takes their state over."""
+"""Tests that `moot space fork` copies documents from a restored node, and that `moot doc repair --like` adopts their state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot space settings` sends what was typed, and shows what the space has then."""
+"""Tests that `moot space settings` sends its arguments unchanged and shows the resulting settings."""
 
 from __future__ import annotations
 

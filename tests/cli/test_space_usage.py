@@ -1,4 +1,4 @@
-"""`moot space usage` adds up what all nodes have counted; `moot space fund` says what is left."""
+"""Tests for `moot space usage`, which sums the counts of all nodes, and `moot space fund`, which reports the balance."""
 
 from __future__ import annotations
 

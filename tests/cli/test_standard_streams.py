@@ -1,4 +1,4 @@
-"""Commands under terminals that cannot show all text, and without any."""
+"""Tests for commands whose standard streams have a limited encoding, cannot be written, or are missing."""
 
 from __future__ import annotations
 

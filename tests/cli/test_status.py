@@ -1,4 +1,4 @@
-"""`moot status` and `moot nodes`: their output, findings and exit codes."""
+"""Tests for `moot status` and `moot nodes`: their output, findings and exit codes."""
 
 from __future__ import annotations
 

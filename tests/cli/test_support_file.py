@@ -1,4 +1,4 @@
-"""The file of `moot support bundle`."""
+"""Tests for the file that `moot support bundle` writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot top` where it cannot draw in place, and while the nodes are away."""
+"""Tests for `moot top` when it cannot redraw in place, and while the nodes are unreachable."""
 
 from __future__ import annotations
 

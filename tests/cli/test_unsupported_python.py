@@ -1,4 +1,4 @@
-"""On an unsupported Python, client commands work, and commands that run nodes or documents fail before they change anything."""
+"""Tests that an unsupported Python can run client commands, and that commands that run nodes or documents fail early."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot wasm build` builds what `moot new --lang` made; `moot wasm check` names what is wrong."""
+"""Tests that `moot wasm build` builds the projects of `moot new --lang`, and that `moot wasm check` reports errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which signals let the functions of `moot worker` finish."""
+"""Tests for signal handling in `moot worker`: which signals let running functions finish."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""CPU per operation of the client and of the gateway, over a real connection, with documents that do nothing but count.
+"""A benchmark of client and gateway CPU time per operation, over a real connection, with documents that only count.
 
     python -m tests.client.benchmark [--batch 100] [--operations 100000] [--json]
 
-Two processes, so each one's CPU is its own: the client pipelines batches on one session, the gateway runs before an in-memory
-backend whose own cost is measured apart and subtracted.
+The client and the gateway run in separate processes, so that their CPU times are separate. The client pipelines batches on one
+session. The gateway uses an in-memory backend, whose own cost is measured separately and subtracted.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Several gateways with one in-memory backend, which tests can start and stop, and a relay that breaks connections."""
+"""Gateways that share one in-memory backend and that tests can start and stop, and a relay that breaks connections."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ HOST = "127.0.0.1"
 
 
 class Gateways:
-    """Gateways of one backend."""
+    """A set of gateways that share one backend."""
 
     def __init__(self, backend: EchoBackend, cluster_id: str = "") -> None:
         self.backend = backend
@@ -49,7 +49,7 @@ async def gateways(count: int = 1, cluster_id: str = "") -> AsyncIterator[Gatewa
 
 
 class Relay:
-    """A TCP relay in front of an address: `cut` drops all connections at once, as a broken network does."""
+    """A TCP relay in front of an address. `cut` drops all its connections to simulate a network failure."""
 
     def __init__(self, target: str) -> None:
         host, _, port = target.partition(":")

@@ -1,4 +1,4 @@
-"""The event loop of the client's tests."""
+"""The event loop configuration for the client tests."""
 
 from __future__ import annotations
 

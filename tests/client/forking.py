@@ -1,4 +1,4 @@
-"""Forks while a client is open and after it was closed, and prints what the new processes can do. Run by test_channel.py."""
+"""A script for test_channel.py that forks with an open and with a closed client, and prints what works in the children."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A gateway of a secure cluster, with its certificate authority and the key that signs tokens."""
+"""A test gateway of a secure cluster, with its certificate authority and token signing key."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ ACCESS = Access(
 
 
 class SecureGateway:
-    """A running gateway. ahead_s: how far its clock is ahead; tests change it to let tokens expire."""
+    """A running gateway of a secure cluster.
+
+    ahead_s: the offset of its clock; tests raise it to expire tokens.
+    """
 
     def __init__(self, secrets: Secrets, backend: EchoBackend) -> None:
         self.backend = backend

@@ -1,4 +1,4 @@
-"""Additions to a tally: a program makes many, and the document gets a few messages."""
+"""Tests that the client coalesces many tally increments into a few messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Channels on machines with proxies, and in processes that were forked."""
+"""Tests for gRPC channels on machines with proxies and in forked processes."""
 
 from __future__ import annotations
 

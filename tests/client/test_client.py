@@ -1,4 +1,4 @@
-"""The Python client with real gateways: its calls, its errors, and the order of operations."""
+"""Tests for the Python client against real gateways: its calls, its errors, and the order of operations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/authoring/python-client.md has everything that the Python client exports."""
+"""Tests that docs/authoring/python-client.md covers everything that the Python client exports."""
 
 from __future__ import annotations
 

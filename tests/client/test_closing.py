@@ -1,4 +1,4 @@
-"""A task may be cancelled at any moment, also while it cleans up. Each test tries several turns of the event loop."""
+"""Tests for task cancellation at any point, including during cleanup. Each test tries several event-loop iterations."""
 
 from __future__ import annotations
 

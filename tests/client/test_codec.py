@@ -1,4 +1,4 @@
-"""Runs: many messages to one document and their replies, in less space, and only between those who both know them."""
+"""Tests for runs, a compact encoding of many messages to one document and their replies, used only if both peers support it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Context files: what is written is read again, also as people save and send such files, and errors show no secrets."""
+"""Tests for context files: they round-trip, tolerate the changes that editors and mail make, and keep secrets out of errors."""
 
 import stat
 

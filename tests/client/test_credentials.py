@@ -1,4 +1,4 @@
-"""Clients prove who they are to a gateway with TLS, renew their tokens, and say what is wrong when it does not work."""
+"""Tests for client authentication over TLS: tokens, token renewal, and error messages."""
 
 from __future__ import annotations
 

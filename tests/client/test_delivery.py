@@ -1,4 +1,4 @@
-"""A worker beside a cluster that aborts commands or has frozen the document, and with functions that hang."""
+"""Tests for workers when the cluster aborts commands or has frozen the document, and when functions hang."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The editor of a text follows it wherever it is in the view, in programs and in pages."""
+"""Tests that a text editor tracks its text anywhere in the view, in both programs and web pages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A client is told the other gateways of the cluster, and goes on there when those that it was given have failed."""
+"""Tests that a client discovers the cluster's other gateways and fails over to them when its configured ones fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The base class of generated clients sends values as the protocol takes them."""
+"""Tests that the base class of generated clients encodes values as the protocol requires."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A gateway or a viewer whose process hangs: its connection stays open, and nobody answers on it."""
+"""Tests for detecting a hung gateway or viewer, whose connection stays open but carries no responses."""
 
 from __future__ import annotations
 

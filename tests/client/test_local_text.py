@@ -1,4 +1,4 @@
-"""Several authors edit one text. In whatever order messages arrive, all must end with the text of the document."""
+"""Tests that concurrent editors of one text converge on the document's text, in whichever order messages arrive."""
 
 from __future__ import annotations
 

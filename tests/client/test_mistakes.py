@@ -1,4 +1,4 @@
-"""Mistakes of the first hour. Each has an error that says what to write instead, and nothing was sent."""
+"""Tests that common beginner mistakes raise an error that suggests the fix, before anything is sent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Thousands of clients in one process: their streams open a few at a time."""
+"""Tests that thousands of clients in one process open their streams a few at a time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client when gateways fail and connections break: no operation is lost, repeated or reordered."""
+"""Tests that the client never loses, duplicates or reorders an operation when gateways fail and connections break."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client when its gateway does not reach the leader of a document, and names gateways that do."""
+"""Tests for client redirects, which a gateway sends when it cannot reach a document's leader."""
 
 from __future__ import annotations
 

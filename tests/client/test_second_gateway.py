@@ -1,4 +1,4 @@
-"""A gateway hangs: it takes connections, and says nothing. The client goes on at another one as soon as that has answered."""
+"""Tests that the client switches from a gateway that accepts connections but hangs as soon as another one responds."""
 
 from __future__ import annotations
 

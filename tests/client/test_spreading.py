@@ -1,4 +1,4 @@
-"""Clients begin at all gateways. Those that have gathered at one spread over all of them again, and nobody notices."""
+"""Tests that clients spread over all gateways initially, and are transparently rebalanced if they accumulate at one."""
 
 from __future__ import annotations
 

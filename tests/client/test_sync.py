@@ -1,4 +1,4 @@
-"""The client for code without asyncio does what users of other synchronous clients expect."""
+"""Tests that the synchronous client behaves as users of other synchronous clients expect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files are taken in the forms in which programs have them."""
+"""Tests for the input types that file uploads accept."""
 
 from __future__ import annotations
 

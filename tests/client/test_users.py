@@ -1,4 +1,4 @@
-"""One client for many users: each has a session of its own, and they share connections."""
+"""Tests for one client that acts for many users, who have separate sessions but share connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A watch keeps the view, if it has one."""
+"""Tests for how a watch maintains its local copy of the view."""
 
 from __future__ import annotations
 

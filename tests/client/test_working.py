@@ -1,4 +1,4 @@
-"""What a worker does when the document is gone or has forgotten how its answer ended, and when a function is cancelled."""
+"""Tests for workers when the document was deleted or no longer has an answer's outcome, and when a function is cancelled."""
 
 from __future__ import annotations
 

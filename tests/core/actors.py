@@ -1,4 +1,4 @@
-"""Clients for storms. Each uses any node that is up, and checks every answer that it gets."""
+"""Clients for randomized fault tests. Each uses any running node and checks every response."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.core.world import Client, World
 
 
 class Actor:
-    """A client stream at a random node. It changes the node when that one goes down, or by chance."""
+    """A client stream to a random node. It switches nodes when that node goes down, and at random."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -62,7 +62,7 @@ def settle(world: World, actors: Sequence[Actor], done: Callable[[], bool], step
 
 
 class Writer(Actor):
-    """Sends its numbers to one document over one session, pipelined, until all of them are acknowledged."""
+    """A client that pipelines numbers to one document over one session until all are acknowledged."""
 
     def __init__(self, world: World, key: str, number: int, messages: int) -> None:
         super().__init__(world)
@@ -114,7 +114,10 @@ def written_once(world: World, writers: Sequence[Writer], key: str) -> list[int]
 
 
 class Watcher(Actor):
-    """Watches one document and rebuilds its numbers from the updates. After an interruption it continues at its position."""
+    """A client that watches one document and rebuilds its numbers from the updates.
+
+    After an interruption it resumes at its position.
+    """
 
     def __init__(self, world: World, key: str) -> None:
         super().__init__(world)
@@ -175,7 +178,7 @@ class Watcher(Actor):
 
 
 class ReaderOf(Actor):
-    """Sends linearizable reads. Each must contain every write that was acknowledged before the read began."""
+    """A client that sends linearizable reads. Each result must contain every write acknowledged before the read began."""
 
     def __init__(self, world: World, key: str, writers: list[Writer]) -> None:
         super().__init__(world)
@@ -207,8 +210,9 @@ class ReaderOf(Actor):
 
 
 class Recreator(Actor):
-    """Creates, changes and deletes one document in turn. It repeats each idempotency key at random nodes until it has an
-    answer, so every epoch has exactly these three commands.
+    """A client that repeatedly creates, changes and deletes one document.
+
+    It retries each idempotency key at random nodes until it gets a response, so every epoch has exactly these three commands.
     """
 
     def __init__(self, world: World, key: str, number: int, rounds: int) -> None:
@@ -249,7 +253,7 @@ class Recreator(Actor):
 
 
 class Racer(Actor):
-    """Several racers try to create the same documents. Exactly one of them succeeds for each document."""
+    """One of several clients that race to create the same documents. Exactly one succeeds for each document."""
 
     def __init__(self, world: World, number: int, keys: int, won: dict[str, int]) -> None:
         super().__init__(world)
@@ -286,7 +290,10 @@ class Racer(Actor):
 
 
 class FreshReader(Actor):
-    """Reads at a position that some client was told, at any node. The answer must not be older than that."""
+    """A client that reads from any node at a position that some client has observed.
+
+    The result must not be older than that position.
+    """
 
     def __init__(self, world: World, key: str, writer: Writer) -> None:
         super().__init__(world)

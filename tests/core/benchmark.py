@@ -1,8 +1,8 @@
-"""Measures what comparing replicas costs: `python tests/core/benchmark.py [rounds]`.
+"""A benchmark of the cost of divergence detection: `python tests/core/benchmark.py [rounds]`.
 
-Three real pumps run in one thread with memory engines, and get batches of sends. Rounds with and without the digest alternate
-in one process, so only the ratio of their times is meaningful. The digest is the sums over chains, the marks in history, and
-one item with each acknowledgement.
+Three real node cores with in-memory engines run in one thread and receive batches of messages. Rounds with and without the
+digest alternate in one process, so only the ratio of their times is meaningful. The digest consists of the sums over hash
+chains, the marks in the history, and one item in each acknowledgement.
 """
 
 from __future__ import annotations

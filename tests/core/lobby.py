@@ -131,7 +131,7 @@ def told_in_turn(heard: list[str]) -> Counter[str]:
 
 
 class Guest(Viewer):
-    """Watches the lobby. Now and then it ends the watch or the stream, and comes back."""
+    """A client that watches the lobby, and occasionally closes its watch or stream and reconnects."""
 
     def __init__(self, world: World, number: int) -> None:
         super().__init__(world, "lobby", f"w{number}@acme")

@@ -1,4 +1,4 @@
-"""Moves of replicas in a world, for tests."""
+"""Helpers for moving replicas in a simulated cluster."""
 
 from __future__ import annotations
 

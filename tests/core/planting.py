@@ -1,4 +1,4 @@
-"""A cluster in which the handlers of one document read something on some nodes that their commands do not contain."""
+"""A simulated cluster in which one document's handlers are nondeterministic on selected nodes."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Board(Document, version=1):
 
 
 class Loader:
-    """Compiles the tally, and authors' code that behaves differently on the nodes that a test chooses."""
+    """A loader for the tally test document and for document code that behaves differently on selected nodes."""
 
     def __init__(self, leak: str) -> None:
         self._tally = TallyLoader()

@@ -1,4 +1,4 @@
-"""Runs `moot shards recover` in a world of pumps."""
+"""Helpers that run `moot shards recover` against a simulated cluster of node cores."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ REASON = "two machines burnt down"
 
 
 class Interrupted(Exception):
-    """The operator has pressed Ctrl-C."""
+    """An exception that simulates the operator pressing Ctrl-C."""
 
 
 class Bare:
-    """A node of the world as a `BareNode`."""
+    """An adapter that presents a simulated node as a `BareNode`."""
 
     def __init__(self, node: SimulatedNode) -> None:
         self.node, self.core, self.engine, self.turn = node, node.core, node.engine, node.turn

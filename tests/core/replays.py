@@ -1,4 +1,4 @@
-"""Runs the history of a document again, as `moot doc replay` does."""
+"""A helper that replays a document's history as `moot doc replay` does."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""A document type for tests of everything around documents: a list of numbers and their sum. A plain implementation of the
-runtime protocol, so that these tests do not depend on how authors' code is compiled."""
+"""A test document type that holds a list of numbers and their sum.
+
+It implements the runtime protocol directly, so that tests of the node core do not depend on how document code is compiled.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,11 @@ BUNDLE = b"tally 1"
 
 
 class TallyProgram:
-    """Channels: add(amount), refuse(), halt() (a fault that is not an answer, while the test wants it). A bundle is
-    `tally VERSION`; no document gets to one that ends in `broken`. One that ends in `native` is run by an engine.
+    """The program of the tally test document.
+
+    Its channels are add(amount), refuse() and halt(), which raises a fault instead of responding while the test enables it. A
+    bundle has the form `tally VERSION`. Upgrades to a bundle that ends in `broken` always fail, and a bundle that ends in
+    `native` requires an engine.
     """
 
     def __init__(self, bundle: bytes, halts: Callable[[], bool]) -> None:
@@ -91,7 +96,7 @@ class TallyProgram:
 
 
 class TallyInstance(Instance):
-    """The numbers in order of arrival. Principals of the authority `outside` are not admitted."""
+    """A tally document, which stores numbers in arrival order. It denies principals of the authority `outside`."""
 
     def __init__(self, numbers: list[int], halts: Callable[[], bool]) -> None:
         self.numbers = numbers
@@ -168,7 +173,7 @@ class _Whole:
 
 
 class TallyLoader:
-    """Compiles the bundles that begin with `tally`."""
+    """A loader for bundles that begin with `tally`."""
 
     def __init__(self, halts: Callable[[], bool] = lambda: False) -> None:
         self._halts = halts

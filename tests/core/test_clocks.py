@@ -1,4 +1,7 @@
-"""A shard's time is its leader's clock, held near the median of its voters' clocks. A leader with a wrong clock hands over."""
+"""Tests for shard time: the leader's clock, held near the median of the voters' clocks.
+
+A leader with a wrong clock transfers leadership.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sessions never look too old to a document, also after clocks that were ahead are set right."""
+"""Tests that documents do not reject new sessions as too old, even after clocks that were ahead are corrected."""
 
 from __future__ import annotations
 

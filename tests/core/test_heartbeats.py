@@ -1,4 +1,4 @@
-"""Heartbeats between nodes: when they leave, and how a peer's identity is checked."""
+"""Tests for heartbeats between nodes: when they are sent, and how a peer's identity is verified."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Invalid bytes from peers and clients, damaged disks and unlucky timing must not end a node, or leave a client without an
-answer.
-"""
+"""Tests that invalid input, disk corruption and unlucky timing never crash a node or leave a client without a response."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every type of item that peers can send has a row in the table of the inbox, and its row is followed."""
+"""Tests that the inbox's dispatch table has a row for every type of item that peers can send, and that each row is used."""
 
 from __future__ import annotations
 

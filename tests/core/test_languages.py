@@ -1,4 +1,4 @@
-"""Documents in WebAssembly in a cluster whose nodes restart."""
+"""Tests for WebAssembly documents in a cluster whose nodes restart."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads by lease, from a client's operation to its answer: fast while no other node can lead, and never stale."""
+"""Tests for lease reads, from request to response: they are fast while no other node can lead, and are never stale."""
 
 from __future__ import annotations
 

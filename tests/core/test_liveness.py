@@ -1,4 +1,4 @@
-"""What a Raft group may conclude from the heartbeats between nodes, and from when on."""
+"""Tests for how and when Raft groups may rely on node-level heartbeats."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Memory of a node: little for an idle group, and after a restart nothing for idle documents."""
+"""Tests for a node's memory usage: an idle group needs little, and a restart loads no idle documents."""
 
 from __future__ import annotations
 

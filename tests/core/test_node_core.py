@@ -1,4 +1,4 @@
-"""A whole cluster without sockets: real pumps, shards, Raft and storage in one thread."""
+"""Tests for a whole cluster without sockets: real node cores, shards, Raft and storage in one thread."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Old history goes, what is left can be run, and documents notice nothing."""
+"""Tests that old history is deleted without affecting documents, and that the remaining history can be replayed."""
 
 from __future__ import annotations
 

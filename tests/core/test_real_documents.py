@@ -1,6 +1,4 @@
-"""Storms with documents like those that authors write: a text with many editors, and a chat whose messages only members may
-see.
-"""
+"""Tests for realistic documents under random faults: a text with many editors, and a chat that only members may read."""
 
 from __future__ import annotations
 

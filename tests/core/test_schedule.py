@@ -1,4 +1,4 @@
-"""Which replicas a turn handles, and when timers are due."""
+"""Tests for the scheduler of the node core: which replicas a turn handles, and when timers are due."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What owners set for their space counts for each command from one position on, on all replicas and in every replay."""
+"""Tests that a space's settings take effect at the same position on all replicas and in every replay."""
 
 from __future__ import annotations
 

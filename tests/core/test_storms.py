@@ -1,7 +1,9 @@
-"""Random crashes, cuts, losses, delays, pauses and slow disks in whole clusters. Acknowledged writes are there, once and in
-order. Reads and watches never go back, and replicas agree. When all faults are repaired, every operation succeeds.
+"""Tests for whole clusters under random crashes, partitions, message loss, delays, pauses and slow disks.
 
-A seed that found a fault stays in `FOUND`, with what it found.
+Acknowledged writes must appear once and in order, reads and watches must be monotonic, and replicas must agree. After all
+faults are healed, every operation must succeed.
+
+`FOUND` lists the regression seeds, each with the bug that it found.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Leaders that cannot serve, because their state is damaged or their disk hangs. Others take over soon, and nothing is lost."""
+"""Tests that a leader with corrupt state or a hung disk is replaced promptly and without data loss."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A document type for tests of alarms and asks in a cluster, and a world where it is deployed."""
+"""A document type for tests of alarms and asks, and a simulated cluster in which it is deployed."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ NUMBERS = itertools.count(1_000)
 
 
 class AnyLoader:
-    """Compiles the tally and what authors write."""
+    """A loader for both the tally test document and ordinary document code."""
 
     def __init__(self, settings: Settings | None = None) -> None:
         self._tally, self._real = TallyLoader(), BundleLoader(settings)
@@ -121,7 +121,7 @@ def leader_of(world: World, key: str) -> SimulatedNode:
 
 
 class Worker:
-    """A worker's gateway, as far as one shard concerns it."""
+    """A fake gateway of a worker, as one shard sees it."""
 
     def __init__(self, world: World, client: Client, who: str = "bob", space: str = "clock") -> None:
         self.world, self.client, self.who, self.space = world, client, who, space

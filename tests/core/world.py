@@ -1,5 +1,7 @@
-"""A cluster of real pumps in one thread, with simulated time, a network that can be cut, and memory engines that lose
-unsynced writes when a node crashes. `cluster.simulate.driver` runs the turns.
+"""A simulated cluster of real node cores in one thread.
+
+It has virtual time, a network that can be partitioned, and in-memory engines that lose unsynced writes in a crash.
+`cluster.simulate.driver` runs the turns.
 """
 
 from __future__ import annotations
@@ -46,7 +48,10 @@ def failure_of(answer: Reply | Delta) -> Failure:
 
 
 class Marker:
-    """No command is suspected unless a test says so. ran: the place of every command that ran."""
+    """A fake marker of the running command, which suspects a command only if a test requests it.
+
+    ran: the location of every command that was executed.
+    """
 
     def __init__(self) -> None:
         self.suspects: dict[tuple[int, int], int] = {}
@@ -70,7 +75,7 @@ class Marker:
 
 @dataclass
 class Client:
-    """A client stream at one node, with everything that it received, in order."""
+    """A client stream to one node, which records everything that it receives, in order."""
 
     world: World
     node: SimulatedNode
@@ -148,7 +153,7 @@ class Client:
 
 
 class SimulatedNode:
-    """A node. Its engine survives a crash, its pump does not."""
+    """A simulated node. Its storage engine survives a crash, but its node core does not."""
 
     def __init__(self, world: World, name: NodeId) -> None:
         self.world = world
@@ -270,7 +275,7 @@ class SimulatedNode:
 
 
 class World:
-    """Nodes, time and the network between them."""
+    """A simulated cluster: its nodes, its virtual time and its network."""
 
     def __init__(
         self,

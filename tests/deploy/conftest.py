@@ -1,4 +1,4 @@
-"""The wheel of the whole package, which is built once for all workers."""
+"""A fixture that builds the package's wheel once for all pytest workers."""
 
 from __future__ import annotations
 

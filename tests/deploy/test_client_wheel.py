@@ -1,4 +1,4 @@
-"""The wheel `moot-client` has the client of `moot`, and works without what a node needs."""
+"""Tests that the `moot-client` wheel contains the client of `moot` and works without a node's dependencies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What deploy/ names exists: settings, ports, commands and files, in the image, the compose file, Kubernetes and the unit."""
+"""Tests that the settings, ports, commands and files named by the image, Compose, Kubernetes and systemd files exist."""
 
 from __future__ import annotations
 

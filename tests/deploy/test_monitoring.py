@@ -1,4 +1,4 @@
-"""The alert rules and the dashboard: up to date, tested with the metrics of a real cluster, and explained in the manual."""
+"""Tests that the alert rules and dashboard are current, work with a real cluster's metrics, and are documented."""
 
 import json
 import re

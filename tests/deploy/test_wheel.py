@@ -1,4 +1,4 @@
-"""The wheel, which is built from what the image copies, holds the packages, whole and alone."""
+"""Tests that the wheel, built from the files that the image copies, contains the complete packages and nothing else."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A document class with blobs wherever they may stand, and what tests of it look with."""
+"""A document class with blobs in every supported position, and helpers for inspecting it."""
 
 from __future__ import annotations
 

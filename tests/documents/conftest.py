@@ -1,4 +1,4 @@
-"""A stage for documents: deploy source text, send messages, look at outcomes, as a shard would."""
+"""Fixtures that deploy source code, send messages to a document and inspect the outcomes, as a shard would."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def handler_source(body: str, top: str = "", result: str = "None") -> str:
 
 
 class Stage:
-    """One document of a deployed source, and the log it was fed."""
+    """One document of a deployed source, with the log of the commands that it received."""
 
     def __init__(self, source: str, settings: Settings | None = None, *, format: int = bundle.FORMAT) -> None:
         self.program = loaded(textwrap.dedent(source), settings, format=format)

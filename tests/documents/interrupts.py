@@ -1,4 +1,4 @@
-"""A guard and a clock for tests of runaway reads. The guard interrupts author code at each `print`."""
+"""A fake guard and clock for tests of runaway reads. The guard interrupts document code at each `print`."""
 
 from cluster.documents.meter import METER
 from cluster.documents.quarantine import QUARANTINE
@@ -6,7 +6,11 @@ from cluster.documents.runaways import Interrupt
 
 
 class Host:
-    """Hosts the quarantine. interrupts: how many there were. reports: what a node would log."""
+    """A fake host for the quarantine.
+
+    interrupts: the number of interrupts.
+    reports: the reports that a node would log.
+    """
 
     def __init__(self):
         self.time_ms, self.is_armed, self.interrupts, self.reports = 0.0, True, 0, []

@@ -1,4 +1,4 @@
-"""JSON as Moot takes it: strict on the way in, canonical ever after."""
+"""Tests for canonical JSON: input is parsed strictly and then always encoded canonically."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The limits that authors read are those that hold."""
+"""Tests that the documented limits match the code."""
 
 from __future__ import annotations
 

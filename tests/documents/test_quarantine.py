@@ -1,4 +1,7 @@
-"""A runaway read fails closed, names the author's line, and is not repeated for a while. Commands are not affected."""
+"""Tests that a runaway read fails closed, reports the author's line, and is quarantined for a while.
+
+Commands are not affected.
+"""
 
 import json
 

@@ -1,4 +1,4 @@
-"""The trees of authors' sources."""
+"""Tests for the syntax trees of document source code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What many share because they have nothing: it stays empty."""
+"""Tests that the shared empty containers stay empty."""
 
 from __future__ import annotations
 

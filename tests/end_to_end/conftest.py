@@ -28,7 +28,10 @@ def shared_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.Temp
 
 
 class EndAfterLastUse:
-    """Kills the shared cluster when no test follows that uses it. Other suites take minutes, and idle nodes processor time."""
+    """A pytest plugin that kills the shared cluster after the last test that uses it.
+
+    Other suites take minutes, and idle nodes use CPU time.
+    """
 
     def __init__(self, live: LiveCluster, items: list[pytest.Item]) -> None:
         last = max(place for place, item in enumerate(items) if "shared_cluster" in getattr(item, "fixturenames", ()))

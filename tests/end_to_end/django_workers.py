@@ -1,6 +1,6 @@
-"""Serves the views of the manual as `gunicorn --preload` does: it loads the project, and then forks two workers.
+"""A script that serves the manual's Django views like `gunicorn --preload`: it loads the project, then forks two workers.
 
-At each of them a user logs in, speaks, and reads what was said last, which is printed.
+In each worker, a user logs in, posts a message, and prints the latest message.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Several machines on this one: network namespaces, each with an address of its own, on one virtual switch."""
+"""Virtual hosts on one machine: network namespaces, each with its own address, on one virtual switch."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ NETWORK = "10.0.0"
 
 
 class Hosts:
-    """names: host name -> last number of its address. Use as a context manager. Names are resolved on all hosts."""
+    """A context manager for a set of virtual hosts, all of which can resolve each other's names.
+
+    names: maps each host name to the last octet of its address.
+    """
 
     def __init__(self, names: Mapping[str, int]) -> None:
         self._names = names

@@ -1,7 +1,7 @@
-"""What a document takes: `python -m tests.end_to_end.sizes`. The figures are in docs/sizes.md.
+"""A measurement of a document's disk and memory usage, for docs/sizes.md: `python -m tests.end_to_end.sizes`.
 
-One node has documents with text of the manual, each written by one message. Its disk is what the table files have after a
-compaction, for each document. Its memory is what the process grows by when all documents are read after a restart.
+One node stores documents with text from the manual, each written by one message. Disk usage is the size of the table files
+after a compaction, per document. Memory usage is the growth of the process when all documents are read after a restart.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Aggregates with real nodes: every node tells the same, also after a leader was killed, and a command shows it."""
+"""Tests that all real nodes return the same aggregate, even after a leader is killed, and that the CLI shows it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster with an encrypted archive in a folder: what reaches it, and what people see while it is away."""
+"""Tests for a real cluster with an encrypted archive in a directory: what is archived, and how an outage is reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Asks with real nodes: workers answer while the leader is killed, and each ask is answered once."""
+"""Tests for asks on real nodes: workers answer while the leader is killed, and each ask is answered once."""
 
 from __future__ import annotations
 

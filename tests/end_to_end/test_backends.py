@@ -1,4 +1,4 @@
-"""The recipes of docs/authoring/backends.md run as printed, with users who log in, before a secure cluster."""
+"""Tests that the recipes in docs/authoring/backends.md run as printed, with logged-in users, against a secure cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bad input over gRPC to real nodes: each request gets a typed error with applied=no, and no document changes."""
+"""Tests that real nodes reject invalid gRPC requests with a typed error and applied=no, and change no document."""
 
 from __future__ import annotations
 

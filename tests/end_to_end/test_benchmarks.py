@@ -1,4 +1,4 @@
-"""The commands `moot demo` and `moot bench`: the keys of --json, and that no process is left running."""
+"""Tests for `moot demo` and `moot bench`: the keys of their --json output, and that they leave no process running."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Blobs with real nodes: only clients that may see a picture can read it, also after the leader was killed."""
+"""Tests for blobs on real nodes: only authorized clients can read a picture, even after the leader is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Four clients play a game of cards while the leader is killed, the code is upgraded, and each client reconnects once."""
+"""An end-to-end test of a four-player card game across a leader failure, a code upgrade and client reconnects."""
 
 from __future__ import annotations
 

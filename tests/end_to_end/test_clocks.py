@@ -1,4 +1,4 @@
-"""Real nodes whose wall clocks are wrong."""
+"""Tests for real nodes whose wall clocks are wrong."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Concurrent editing of a text: the demo with two authors, its recordings, and the client's text editor."""
+"""Tests for concurrent text editing: the two-author demo, its recordings, and the client's text editor."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Connect and disconnect handlers with real nodes: each runs once per connection, although a leader and gateway is killed."""
+"""Tests that connect and disconnect handlers run once per connection on real nodes, even if leader and gateway are killed."""
 
 from __future__ import annotations
 

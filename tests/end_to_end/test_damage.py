@@ -1,4 +1,4 @@
-"""Real nodes whose disks lose or damage data, or hang: the cluster recovers, and no acknowledged write is lost."""
+"""Tests that a real cluster recovers without losing acknowledged writes when disks lose data, corrupt it or hang."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""`moot chaos days --live`: clients write all the time, and no write is lost, duplicated or reordered.
+"""Tests for `moot chaos days --live`: clients write continuously, and no write is lost, duplicated or reordered.
 
-How long writes paused is only printed, because it depends on the machine.
+Write pauses are printed but not asserted, because their duration depends on the machine.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The audit of the demo notices lost, duplicated and reordered messages. The demo itself runs in test_benchmarks."""
+"""Tests that the demo's audit detects lost, duplicated and reordered messages. test_benchmarks.py runs the demo itself."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""Documents that differ between real nodes. If one of three replicas differs, it is repaired, and no acknowledged command is
-lost. If all three differ, the document is frozen until an operator chooses a replica.
+"""Tests for document divergence on real nodes.
+
+If one of three replicas differs, it is repaired without losing an acknowledged command. If all three differ, the document is
+frozen until an operator chooses a replica.
 
 The nodes run with the test hook `divergence_hook`: on the named nodes, a handler gets the node's name instead of the marker.
 """

@@ -1,4 +1,4 @@
-"""`moot chaos drill` with real processes."""
+"""Tests for `moot chaos drill` with real processes."""
 
 from tests.cli.terminal import called
 

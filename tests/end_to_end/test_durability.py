@@ -1,4 +1,4 @@
-"""Acknowledged writes survive the death of all nodes, and a node with a wiped disk cannot continue under its old name."""
+"""Tests that acknowledged writes survive a crash of all nodes, and that a wiped node cannot rejoin under its old name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Erasing with real nodes: what operators type, and what clients, viewers and the log see of it."""
+"""Tests for erasure on real nodes: the operator's commands, and their effect on clients, viewers and the log."""
 
 from __future__ import annotations
 

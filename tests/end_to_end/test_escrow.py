@@ -1,4 +1,4 @@
-"""Purses of real nodes pay each other while the leaders are killed: no coin is lost, and none is made.
+"""Tests that transfers between purse documents on real nodes conserve the total while leaders are killed.
 
 `TRANSFERS=10000 pytest tests/end_to_end/test_escrow.py` takes longer, and kills more leaders.
 """

@@ -1,4 +1,4 @@
-"""Somebody whose messages always use up their budget, and somebody else, at a real node."""
+"""Tests that a client whose messages always exhaust their budget does not starve another client of a real node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Following an aggregate with real nodes: programs go on by themselves when a leader is killed, and commands with a token."""
+"""Tests that feeds on real nodes resume after a leader is killed: automatically in programs, and from a token in the CLI."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Large files with real nodes: they arrive while nodes are killed, and every node shows them."""
+"""Tests that large files can be uploaded while real nodes are killed, and that every node serves them."""
 
 from __future__ import annotations
 

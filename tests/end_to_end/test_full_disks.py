@@ -1,4 +1,4 @@
-"""Real nodes on small disks that others fill: reads go on, nothing acknowledged is lost, and nobody has to restart anything."""
+"""Tests for real nodes whose disks fill up: reads continue, no acknowledged write is lost, and no manual restart is needed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands of deploy/README.md make a secure cluster of machines with addresses of their own; so does its container."""
+"""Tests that the commands in deploy/README.md, and its container, create a secure cluster across separate hosts."""
 
 from __future__ import annotations
 

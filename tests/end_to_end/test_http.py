@@ -1,4 +1,4 @@
-"""Documents over HTTP with real nodes: any node takes any request, also while a leader is killed."""
+"""Tests for documents over HTTP on real nodes: any node serves any request, even while a leader is killed."""
 
 from __future__ import annotations
 

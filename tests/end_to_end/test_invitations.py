@@ -1,4 +1,4 @@
-"""A secure cluster grows as operators do it: one node makes the secrets, and what `moot node invite` prints starts the next."""
+"""Tests for growing a secure cluster: one node creates the secrets, and the output of `moot node invite` starts the next."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real nodes join, change their addresses, are drained and leave, while clients write.
+"""Tests for real nodes that join, change addresses, are drained and leave while clients write.
 
 The tests share one cluster, which starts with three nodes. They run in order: each continues with the cluster as the one before
 left it.

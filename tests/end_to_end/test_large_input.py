@@ -1,4 +1,4 @@
-"""Real nodes get much, but no more than the limits allow. The simulator counts what that costs them."""
+"""Tests for real nodes with large inputs that are within the limits. The simulator measures what such inputs cost."""
 
 from __future__ import annotations
 

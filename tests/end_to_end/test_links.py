@@ -1,4 +1,4 @@
-"""Links with real nodes: a viewer sees what another document exports, and an operator sees why something is missing."""
+"""Tests for links on real nodes: a viewer sees another document's export, and an operator sees why a value is missing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Maintenance: all nodes are restarted one after the other, while clients write."""
+"""Tests for maintenance mode: a rolling restart of all nodes while clients write."""
 
 from __future__ import annotations
 

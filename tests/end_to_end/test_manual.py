@@ -1,4 +1,4 @@
-"""The programs that the manual prints for many documents and for moving data do what it says, with a cluster."""
+"""Tests that the manual's programs for bulk changes and data migration work as described against a real cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Operators move replicas and transfer leaderships while clients write, and leaders are killed in the middle.
+"""Tests for replica moves and leadership transfers while clients write and leaders are killed.
 
 The tests share one cluster of five nodes with three replicas of each shard. They run in order: each continues with the cluster
 as the one before left it. At the end of a test all acknowledged writes are checked.

@@ -1,4 +1,4 @@
-"""A page is written to, closed and opened again without a network, and then there is one."""
+"""Tests that a page that is edited, closed and reopened offline sends its messages when the network returns."""
 
 from __future__ import annotations
 

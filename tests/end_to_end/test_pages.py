@@ -1,4 +1,4 @@
-"""Two pages in a browser write without a pause while every node is killed, paused and stopped, and get new code."""
+"""Tests for two browser pages that write continuously while each node is killed, paused and stopped, and code is upgraded."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Automatic placement with real nodes: replicas leave dead nodes, and leaders full disks, while clients write."""
+"""Tests for automatic placement on real nodes under load: replicas leave dead nodes, and leadership leaves full disks."""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""A command that ends every node is aborted without an operator. One that halts every replica is isolated by an operator, while
-other shards continue.
+"""Tests for poison commands on real nodes.
 
-The test hooks `poison_hook` and `halt_hook` stand in for bugs in Moot.
+A command that crashes every node is aborted automatically. One that halts every replica is isolated by an operator while other
+shards continue.
+
+The test hooks `poison_hook` and `halt_hook` simulate bugs in Moot.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Presence values and events with real nodes, also while a leader is killed."""
+"""Tests for presence values and events on real nodes, including while a leader is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A gateway that reaches no leader redirects its clients, and tells load balancers that it is not healthy."""
+"""Tests that a gateway that can reach no leader redirects its clients and fails load balancer health checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recordings for the demo, and the plan of its kills."""
+"""Tests for the demo's recordings and its schedule of node kills."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""Unsafe recovery: two of three nodes are lost for good, and an operator continues with the one that is left. What that one had
-not heard comes from the archive.
+"""Tests for unsafe recovery after two of three nodes are permanently lost.
+
+The operator continues from the survivor, and the archive supplies the entries that it missed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Repairs and forks with real nodes: viewers get the patch of a repair, and the document's log says who made it and why."""
+"""Tests for repairs and forks on real nodes: viewers get the repair's patch, and the log records its author and reason."""
 
 from __future__ import annotations
 

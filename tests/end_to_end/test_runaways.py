@@ -1,4 +1,4 @@
-"""With the meter's charges switched off, a runaway costs only its own document on real nodes."""
+"""Tests that a runaway handler affects only its own document on real nodes, even with step metering disabled."""
 
 import asyncio
 import json

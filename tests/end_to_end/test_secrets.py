@@ -1,4 +1,4 @@
-"""The secrets of a cluster are replaced, and a stolen node is shut out, while somebody writes."""
+"""Tests for rotating a cluster's secrets and fencing a stolen node while a client writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Views with arguments, windows and failing views, with real nodes and the real client."""
+"""Tests for views with arguments, windows and failing views, with real nodes and the real client."""
 
 from __future__ import annotations
 

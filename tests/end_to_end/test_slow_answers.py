@@ -1,4 +1,4 @@
-"""Greedy senders make everybody wait. `moot status` names whose work that is, and is healthy again when it is over."""
+"""Tests that `moot status` names the senders whose work causes high latency, and reports healthy again afterward."""
 
 from __future__ import annotations
 

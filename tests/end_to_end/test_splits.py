@@ -1,4 +1,4 @@
-"""Shards are split while clients write: by an operator while the leader is killed, and automatically."""
+"""Tests for shard splits while clients write: manual splits while the leader is killed, and automatic splits."""
 
 from __future__ import annotations
 

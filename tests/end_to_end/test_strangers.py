@@ -1,4 +1,4 @@
-"""What somebody whom no gate admits can find out in a secure cluster."""
+"""Tests for what a client that no gate admits can learn about a secure cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The file for a bug report tells how a secure cluster is, and neither its secrets nor what is in its documents."""
+"""Tests that a support bundle describes a secure cluster without including secrets or document contents."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""A program without asyncio uses real nodes: a generated client, a text, and work that documents give to it."""
+"""Tests for the synchronous API against real nodes: a generated client, a text, and a worker."""
 
 from __future__ import annotations
 

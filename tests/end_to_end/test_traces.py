@@ -1,4 +1,4 @@
-"""A collector gets the traces of a cluster of real processes: those of applications go on there, and in workers."""
+"""Tests that a collector receives traces that continue from applications through a real cluster to workers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents are upgraded to new code while clients write and watch, and the leader is killed.
+"""Tests for document upgrades while clients write and watch and the leader is killed.
 
 No message is lost or applied twice, no watch ends, and the history can be replayed across the upgrades.
 """

@@ -1,4 +1,4 @@
-"""A stock WebSocket library that sends the frames of docs/websocket.md receives the frames that the page shows."""
+"""Tests that a standard WebSocket library that sends the frames in docs/websocket.md receives the documented responses."""
 
 from __future__ import annotations
 

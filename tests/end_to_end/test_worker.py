@@ -1,4 +1,4 @@
-"""`moot worker` beside a cluster of real processes, whose leader is killed meanwhile."""
+"""Tests for `moot worker` against a real cluster whose leader is killed."""
 
 from __future__ import annotations
 

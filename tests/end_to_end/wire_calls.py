@@ -1,4 +1,4 @@
-"""Raw calls of the public protocol, for tests that send what Moot's own client never sends."""
+"""Helpers for raw calls of the public protocol, for tests that send requests that Moot's own client never sends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a document of an example without a cluster, like a shard would; and its chaos test with one seed."""
+"""Fixtures that run an example document without a cluster, as a shard would, and run its chaos test with one seed."""
 
 from __future__ import annotations
 
@@ -40,10 +40,12 @@ def _loaded(code: bytes, settings: Settings | None) -> Program:
 
 
 class Deployed:
-    """One document of an example. name: `tictactoe`, or the path of a document.
+    """One document of an example.
 
-    Every command also checks that viewers can follow by patches, and the first commands that a second replica gets the same
-    state.
+    Every command also checks that viewers can follow it by patches. The first few also check that a second replica reaches the
+    same state.
+
+    name: an example's name, such as `tictactoe`, or the path of a document.
     """
 
     def __init__(self, name: str | Path, creator: str, settings: Settings | None, arguments: dict[str, Any]) -> None:

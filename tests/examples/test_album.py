@@ -1,4 +1,4 @@
-"""The example album: pictures that only some principals can read."""
+"""Tests for the album example: pictures that only some principals can read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example article: what readers add is counted once."""
+"""Tests for the article example: each reader's increment is counted once."""
 
 from __future__ import annotations
 

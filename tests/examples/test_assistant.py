@@ -1,4 +1,4 @@
-"""The example assistant: asks, workers that stream their reply, and deadlines."""
+"""Tests for the assistant example: asks, workers that stream their reply, and deadlines."""
 
 from __future__ import annotations
 

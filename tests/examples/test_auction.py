@@ -1,4 +1,4 @@
-"""The example auction: hidden bids, an alarm that closes it, and an ask that charges the winner."""
+"""Tests for the auction example: hidden bids, an alarm that closes it, and an ask that charges the winner."""
 
 from __future__ import annotations
 

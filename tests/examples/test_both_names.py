@@ -1,4 +1,4 @@
-"""Documents may import from `moot` and from `cluster`, its other name."""
+"""Tests that documents can import from both `moot` and its alias `cluster`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example cards, a game of Crazy Eights."""
+"""Tests for the cards example, a game of Crazy Eights."""
 
 from __future__ import annotations
 

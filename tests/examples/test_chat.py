@@ -1,4 +1,4 @@
-"""The example chat: members see messages, all others see only the title and the number of members."""
+"""Tests for the chat example: members see messages, and others see only the title and the number of members."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example counter."""
+"""Tests for the counter example."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example cursors: presence values of viewers."""
+"""Tests for the cursors example: presence values of viewers."""
 
 from __future__ import annotations
 

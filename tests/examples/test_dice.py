@@ -1,4 +1,4 @@
-"""The example dice: events for all viewers or for one."""
+"""Tests for the dice example: events for all viewers or for one."""
 
 from __future__ import annotations
 

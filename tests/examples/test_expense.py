@@ -1,4 +1,4 @@
-"""The example expense: somebody decides in time, or nobody does, whatever happens to the node meanwhile."""
+"""Tests for the expense example: an approval arrives in time or times out, even across node restarts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An inventory: a thing is always in one place, whatever comes of giving it away."""
+"""Tests for the inventory example: an item is always in exactly one place, whatever the outcome of a transfer."""
 
 from __future__ import annotations
 

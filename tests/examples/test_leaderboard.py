@@ -1,4 +1,4 @@
-"""A leaderboard over all games: only games that are over count, and the best are first."""
+"""Tests for the leaderboard example: it ranks only finished games, best first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example lobby: handlers that run when viewers connect and disconnect."""
+"""Tests for the lobby example: handlers that run when viewers connect and disconnect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A market: auctions are listed by price, found by title, and everybody finds their own."""
+"""Tests for the market example: auctions are listed by price, and searched by title and by participant."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example poll: votes that nobody else sees."""
+"""Tests for the poll example: secret votes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Profiles: a new name is seen in every chat, and nobody gives somebody else a name."""
+"""Tests for the profiles example: a name change appears in every chat, and users can set only their own name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The shop: an order is confirmed if there is enough, and only its customer sees what has become of it."""
+"""Tests for the shop example: an order is confirmed if it is in stock, and only its customer sees its status."""
 
 from __future__ import annotations
 

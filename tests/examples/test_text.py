@@ -1,4 +1,4 @@
-"""The example text: edits by several authors."""
+"""Tests for the text example: edits by several authors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example tictactoe: its rules and its view, the same in every language."""
+"""Tests for the tictactoe example: its rules and its view are the same in every language."""
 
 from __future__ import annotations
 

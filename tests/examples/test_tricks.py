@@ -1,4 +1,4 @@
-"""The example tricks: a game that is one loop."""
+"""Tests for the tricks example: a game written as a single loop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example trip: who has paid gets a seat or their money back, whatever happens to the node meanwhile."""
+"""Tests for the trip example: a traveler who has paid gets a seat or a refund, even across node restarts."""
 
 from __future__ import annotations
 

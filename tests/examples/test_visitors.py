@@ -1,4 +1,4 @@
-"""The example visitors, a guest book over HTTP."""
+"""Tests for the visitors example, a guest book over HTTP."""
 
 from __future__ import annotations
 

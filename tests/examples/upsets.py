@@ -1,4 +1,4 @@
-"""What may happen to a document while its flows wait, and must make no difference to them. conftest.py has the fixture."""
+"""Disruptions that must not affect a document's suspended flows, such as restarts. conftest.py defines the fixture."""
 
 from __future__ import annotations
 

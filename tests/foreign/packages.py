@@ -1,4 +1,4 @@
-"""The locked packages of npm, which tests of several files use."""
+"""A helper that installs the locked npm packages, which several test files use."""
 
 from __future__ import annotations
 

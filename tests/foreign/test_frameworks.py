@@ -1,4 +1,4 @@
-"""The examples for React and Svelte of docs/authoring/browser.md, with the client for browsers and a live document."""
+"""Tests for the React and Svelte examples in docs/authoring/browser.md, with the browser client and a live document."""
 
 from __future__ import annotations
 

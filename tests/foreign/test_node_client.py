@@ -1,6 +1,6 @@
-"""A gRPC client in another language, written from the proto files alone, against a gateway.
+"""Tests for a Node.js gRPC client that is written from the proto files alone.
 
-Once before an in-memory backend, which tells faults of the wire from all others, and once at every node of a real cluster.
+It runs against an in-memory backend, which isolates protocol bugs, and then against every node of a real cluster.
 """
 
 from __future__ import annotations

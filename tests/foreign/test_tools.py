@@ -1,7 +1,4 @@
-"""Programs that know nothing of Moot, against a gateway.
-
-curl, h2load, a caller that learns the protocol by reflection, and gRPC through a proxy with TLS.
-"""
+"""Tests for generic tools against a gateway: curl, h2load, a gRPC reflection client, and gRPC through a TLS proxy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What all tests of gateways share."""
+"""Shared fixtures for the gateway tests."""
 
 from __future__ import annotations
 

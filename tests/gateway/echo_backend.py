@@ -1,7 +1,7 @@
-"""A backend in memory: documents that count and remember the last message, with the session rules of the real one.
+"""A fake in-memory backend whose documents count messages and store the last one.
 
-Every document has the view {"count": n, "last": payload}. Channels: `echo` answers with its payload; `refuse` refuses as a
-handler would; `fail` fails as a bug would; any other is unknown. A session's writes are judged by sequence as the shard does.
+Every document has the view {"count": n, "last": payload}. The channel `echo` returns its payload, `refuse` raises a refusal,
+and `fail` simulates a handler bug; any other channel is unknown. A session's sequence numbers are validated as in a real shard.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ _encode = msgspec.json.encode
 
 
 class Document:
-    """epoch, index, and what its view shows. `changes`: (index, patch) of the latest, for resuming watches."""
+    """The state of one fake document: its epoch, index and view.
+
+    changes: the latest (index, patch) pairs, for resuming watches.
+    """
 
     __slots__ = ("changes", "count", "deleted", "epoch", "index", "last", "sessions", "watchers")
 
@@ -42,7 +45,7 @@ class Document:
 
 
 class Watcher:
-    """Where one viewer is, and how many bytes may still be sent to it."""
+    """One viewer's position and remaining flow-control credit in bytes."""
 
     __slots__ = ("credit", "epoch", "index")
 
@@ -53,7 +56,7 @@ class Watcher:
 
 
 class EchoStream:
-    """One client's conversation."""
+    """One client's stream to the fake backend."""
 
     follow = None
 
@@ -102,8 +105,12 @@ class EchoStream:
 
 
 class EchoBackend:
-    """failures: the next operations fail with these, before anything else happens. mute: answer nothing from now on.
-    lose_replies: run the next so many operations without answering them."""
+    """A fake in-memory backend with fault injection.
+
+    failures: errors with which the next operations fail before they have any effect.
+    mute: whether to stop responding.
+    lose_replies: the number of upcoming operations to execute without responding.
+    """
 
     def __init__(self) -> None:
         self.documents: dict[tuple[str, str], Document] = {}

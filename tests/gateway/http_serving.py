@@ -1,4 +1,4 @@
-"""The HTTP edge on 127.0.0.1 in front of a node in memory, and a client that sends just the bytes that it is told to."""
+"""An HTTP gateway on 127.0.0.1 in front of an in-memory node, and a client that sends exactly the given bytes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NOW_MS = 1_800_000_000_000
 
 
 class MemoryStream:
-    """One client's conversation with the node."""
+    """One client's stream to the in-memory node."""
 
     follow = None
 
@@ -59,8 +59,12 @@ class MemoryStream:
 
 
 class MemoryBackend:
-    """failing: errors with which the next operations are answered. mute: answer nothing. seen: what was submitted. closed: how
-    many streams were.
+    """A backend that runs an in-memory node, with fault injection.
+
+    failing: errors with which the next operations fail.
+    mute: whether to stop responding.
+    seen: the submitted operations.
+    closed: the number of closed streams.
     """
 
     def __init__(self) -> None:
@@ -102,7 +106,7 @@ class MemoryBackend:
 
 @dataclass
 class Answered:
-    """One HTTP answer, as it came."""
+    """One HTTP response, as it was received."""
 
     status: int
     headers: dict[str, str]
@@ -124,7 +128,10 @@ class Answered:
 
 
 class Browser:
-    """Whoever speaks HTTP. who: the principal of the insecure header; "" for none."""
+    """A raw HTTP client.
+
+    who: the principal to send in the insecure header, or "" for none.
+    """
 
     def __init__(self, port: int, backend: MemoryBackend) -> None:
         self.port = port

@@ -1,4 +1,4 @@
-"""A client of WebSockets that sends exactly the given bytes."""
+"""A WebSocket client that sends exactly the given bytes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TEXT, BINARY, CLOSE, PING, PONG = 1, 2, 8, 9, 10
 
 
 class Socket:
-    """One WebSocket, or what became of the attempt."""
+    """One WebSocket connection, or the result of a failed handshake."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader

@@ -1,4 +1,4 @@
-"""A gateway of a secure cluster on 127.0.0.1, with users who have roles, and their tokens."""
+"""A test gateway of a secure cluster on 127.0.0.1, with users, roles and tokens."""
 
 from __future__ import annotations
 

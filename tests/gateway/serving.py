@@ -1,4 +1,4 @@
-"""A gateway on 127.0.0.1 in front of an in-memory backend, and a caller that speaks to it with raw messages."""
+"""A test gateway on 127.0.0.1 in front of an in-memory backend, and a client that sends it raw messages."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OTHER_SESSION = new_identity(NOW_MS, b"9876543210")
 
 
 class Caller:
-    """Raw calls: what any gRPC client could send, garbage included."""
+    """A raw gRPC client that can send any bytes, including malformed messages."""
 
     def __init__(self, channel: aio.Channel, backend: EchoBackend, gateway: Gateway, port: int) -> None:
         self.channel = channel

@@ -1,4 +1,4 @@
-"""A network and a server for a client of sessions, one step at a time. The server has the real table of sessions."""
+"""A step-by-step model of a network and a server, for testing session clients. The server uses the real session table."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ WINDOW = 4
 
 @dataclass
 class ServerDocument:
-    """A document as its shard judges it: the real table, and what ran, in order."""
+    """A model of a document: the real session table, and the executed writes in order."""
 
     table: SessionTable = field(default_factory=SessionTable)
     ran: list[bytes] = field(default_factory=list)
@@ -41,7 +41,10 @@ class ServerDocument:
 
 @dataclass
 class Server:
-    """Runs what reaches it. `late`: copies that are still on their way when their connection is gone."""
+    """A model server that executes the requests that it receives.
+
+    late: copies that are still in flight after their connection has closed.
+    """
 
     documents: dict[str, ServerDocument] = field(default_factory=lambda: {key: ServerDocument() for key in KEYS})
     late: deque[Operation] = field(default_factory=deque)
@@ -94,7 +97,7 @@ class Server:
 
 
 class ClientAgainstServer(RuleBasedStateMachine):
-    """Everything that a client, a network and a server can do to each other, one step at a time."""
+    """A state machine that explores the interactions of a client, a network and a server, one step at a time."""
 
     client: Any
     """A subclass makes it, with `session`, `queued` and `wake_at_ms`. Its `step` gives it an event."""

@@ -1,4 +1,4 @@
-"""Additions to tallies over HTTP and in sessions: what is admitted counts, and what may have counted is not repeated."""
+"""Tests for tally increments over HTTP and sessions: admitted ones count, and those with an unknown outcome are not retried."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""AdminService, health and reflection: what operators and tools meet at the same port."""
+"""Tests for AdminService, health checks and reflection, which share the client port."""
 
 from __future__ import annotations
 

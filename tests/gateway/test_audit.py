@@ -1,4 +1,4 @@
-"""The log of who administers a secure cluster."""
+"""Tests for the audit log of admin calls in a secure cluster."""
 
 from __future__ import annotations
 

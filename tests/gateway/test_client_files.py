@@ -1,4 +1,4 @@
-"""The client for browsers as nodes serve it: small, made of its modules, and readable in a debugger."""
+"""Tests for the browser client as nodes serve it: it is small, built from its modules, and readable in a debugger."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client for browsers decides as the Python client does: both get the same random cases, and take the same steps."""
+"""Differential tests of the browser client against the Python client: both must take the same steps on random cases."""
 
 from __future__ import annotations
 

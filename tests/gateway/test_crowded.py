@@ -1,4 +1,4 @@
-"""A gateway with as many connections as it may have tells further clients so, in each protocol, and serves them later."""
+"""Tests that a gateway at its connection limit rejects new clients explicitly in each protocol, and serves them later."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A service with the role `delegate` uses documents as the users of one authority, and as nobody else."""
+"""Tests that a service with the role `delegate` can act only as the users of one authority."""
 
 from __future__ import annotations
 

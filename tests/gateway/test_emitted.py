@@ -1,4 +1,4 @@
-"""Events that pass by, from a shard's delta over the public protocol to an application."""
+"""Tests for the delivery of events from a shard's delta through the public protocol to an application."""
 
 from __future__ import annotations
 

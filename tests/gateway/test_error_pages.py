@@ -1,4 +1,4 @@
-"""People who open an address that is refused see a page, and programs get JSON."""
+"""Tests that a rejected HTTP request returns an error page to browsers and JSON to programs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What one principal may use of a gateway."""
+"""Tests for a gateway's per-principal limits."""
 
 from __future__ import annotations
 

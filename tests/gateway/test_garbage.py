@@ -1,4 +1,7 @@
-"""A node collects garbage rarely. So what has ended must not wait for the collector, or memory grows with every visitor."""
+"""Tests that closed connections leave no reference cycles.
+
+A node rarely collects garbage, so cycles would make memory grow with every visitor.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Errors on the public wire: one table, complete, and both shapes say the same."""
+"""Tests for the mapping of errors to the public protocol: one complete table, with both representations in agreement."""
 
 from __future__ import annotations
 

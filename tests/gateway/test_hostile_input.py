@@ -1,4 +1,7 @@
-"""Bytes that nobody meant: mutated and random frames at every way in. Each gets a typed answer, and the gateway lives on."""
+"""Fuzz tests that send mutated and random frames to every endpoint.
+
+Each must get a typed response, and the gateway must keep running.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents over HTTP: what clients are answered, what is hidden from them, and what never gets as far as a document."""
+"""Tests for documents over HTTP: responses, hidden information, and requests that are rejected before they reach a document."""
 
 from __future__ import annotations
 

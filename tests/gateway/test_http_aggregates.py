@@ -1,4 +1,4 @@
-"""Aggregates over HTTP, for the pages of the documents that are counted."""
+"""Tests for aggregates over HTTP, as the pages of the aggregated documents request them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The files of a document's state over HTTP: to whom they are given, and how they stand in a page."""
+"""Tests for serving a document's blobs over HTTP: who may read them, and how pages embed them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests that are answered without ASGI: nobody can tell their answers from the others, and all limits hold."""
+"""Tests that the HTTP fast path, which bypasses ASGI, returns identical responses and enforces all limits."""
 
 from __future__ import annotations
 

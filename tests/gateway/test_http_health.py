@@ -1,4 +1,4 @@
-"""The health check of containers asks one node, plain or secure, without any proof, by whatever name it is reached."""
+"""Tests for the container health check, which queries one plain or secure node under any host name, without credentials."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Metrics on the port for clients: observers of a secure cluster get them, and nobody else."""
+"""Tests that a secure cluster serves metrics on the client port only to callers with at least the observer role."""
 
 from __future__ import annotations
 

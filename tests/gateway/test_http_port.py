@@ -1,4 +1,4 @@
-"""HTTP on the port of gRPC: in HTTP/1.1 and HTTP/2, with the same answers and the same guard as on a port of its own."""
+"""Tests that HTTP/1.1 and HTTP/2 on the gRPC port have the same responses and protections as on a dedicated port."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents over HTTP in a secure cluster: a token is the only proof, and the gateway answers to its own names."""
+"""Tests for documents over HTTP in a secure cluster: only tokens authenticate, and only the gateway's host names are served."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents as Server-Sent Events: the view, its changes, going on after an interruption, and who may not look."""
+"""Tests for watches over Server-Sent Events: the view, deltas, resumption, and access control."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is calling: the insecure header, believed on loopback only and said loudly."""
+"""Tests for client identification by the insecure header, which is trusted only on loopback and comes with a warning."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tokens that are for some spaces only: what somebody gives to pages and programs that may do no more."""
+"""Tests for tokens that are restricted to specific spaces."""
 
 from __future__ import annotations
 

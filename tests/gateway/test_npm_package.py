@@ -1,4 +1,4 @@
-"""The npm package can be packed, installed without a registry, and imported."""
+"""Tests that the npm package can be packed, installed without a registry, and imported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A patched view equals a fresh one, including the order of all members, in Python and in a page."""
+"""Tests that a patched view equals a fresh one, including member order, in Python and in the browser."""
 
 from __future__ import annotations
 

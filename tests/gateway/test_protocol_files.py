@@ -1,4 +1,4 @@
-"""The proto files are a public interface: documented to the last field, room to grow, and the committed code is theirs."""
+"""Tests that the proto files are fully documented and extensible, and that the committed code is generated from them."""
 
 from __future__ import annotations
 

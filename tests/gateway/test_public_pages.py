@@ -1,4 +1,4 @@
-"""Pages for everybody, `page=` of a class: their files are open, and nothing else of the space is."""
+"""Tests for public pages (`page=` on a class): their files need no credentials, but the rest of the space does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whom a gate refuses cannot tell a closed document from none, by whatever way they ask."""
+"""Tests that a client that a gate denies cannot distinguish the document from a missing one, through any API."""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""Pages are closed at any point, and the next one goes on with what is on the disk. Against the server's real table each write
-runs at most once, in order, and is answered."""
+"""Tests that writes survive page reloads at any point.
+
+The next page resumes from browser storage. Against the real session table, each write must execute at most once, in order, and
+get a response.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A page that loses its socket for a moment, such as a phone that changes from one network to another, keeps its place."""
+"""Tests that a page keeps its session across a brief disconnection, as when a phone switches networks."""
 
 from __future__ import annotations
 

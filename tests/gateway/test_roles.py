@@ -1,4 +1,4 @@
-"""Who may call which method of AdminService in a secure cluster."""
+"""Tests for which roles may call each method of AdminService in a secure cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The port of a secure cluster: TLS, and tokens as the only proof."""
+"""Tests for the client port of a secure cluster, which uses TLS and authenticates only by token."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The bidirectional session: one stream, many operations a frame, bounded on both sides."""
+"""Tests for the bidirectional session: one stream, many operations per frame, and limits on both sides."""
 
 from __future__ import annotations
 

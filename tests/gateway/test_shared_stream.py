@@ -1,4 +1,4 @@
-"""Sessions of many users over one stream: each as on a stream of their own, in few frames, and nobody disturbs the others."""
+"""Tests for multiplexing many users' sessions over one stream: they share frames but are isolated from each other."""
 
 from __future__ import annotations
 

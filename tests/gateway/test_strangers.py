@@ -1,4 +1,4 @@
-"""Callers without an account leave ordinary requests unfinished. Users, visitors and health checks do not notice."""
+"""Tests that unfinished requests from unauthenticated clients do not affect users, visitors or health checks."""
 
 from __future__ import annotations
 

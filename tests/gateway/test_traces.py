@@ -1,4 +1,4 @@
-"""A gateway tells its node which trace an operation belongs to, however it has come."""
+"""Tests that a gateway passes each operation's trace context to its node, whichever protocol carried it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The unary calls and Watch: what any gRPC client gets with nothing but the proto files."""
+"""Tests for the unary calls and Watch, as any gRPC client can use them with only the proto files."""
 
 from __future__ import annotations
 

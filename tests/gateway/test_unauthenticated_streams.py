@@ -1,4 +1,4 @@
-"""What a secure cluster answers without a token: whether it serves, and what its protocol is."""
+"""Tests for the services that a secure cluster offers without a token: health checks and reflection."""
 
 from __future__ import annotations
 

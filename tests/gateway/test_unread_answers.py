@@ -1,4 +1,4 @@
-"""Large answers for callers without an account are made as fast as they are taken, whatever carries them."""
+"""Tests that large responses to unauthenticated clients are produced only as fast as they are read, in every protocol."""
 
 from __future__ import annotations
 

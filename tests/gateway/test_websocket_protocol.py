@@ -1,4 +1,4 @@
-"""Frames of WebSockets, compared with the library that knows the protocol."""
+"""Tests for WebSocket framing, against a reference library."""
 
 from __future__ import annotations
 

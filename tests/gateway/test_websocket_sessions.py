@@ -1,4 +1,4 @@
-"""Sessions of browsers: the same as over gRPC, in JSON, with bounds on all that a page or a stranger can send."""
+"""Tests for browser sessions over WebSocket: the gRPC session protocol in JSON, with limits on all input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pages that say nothing about who looks at them: what a node takes them for, and how it leads people to a login."""
+"""Tests for pages that send no credentials: which principal the node assumes, and how it directs users to a login."""
 
 from __future__ import annotations
 

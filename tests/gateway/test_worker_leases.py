@@ -1,4 +1,4 @@
-"""Workers' streams and answers at the gateway: what is handed out, what comes back, and what is refused."""
+"""Tests for worker streams at the gateway: dispatching asks, releasing them, and rejecting invalid requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Single cores for tests that hand them packets themselves."""
+"""Helpers for tests that feed packets directly to a single gossip core."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def packet(number: int, *messages: Message, generation: int = 1, cluster: bytes 
 
 
 class Core:
-    """n0, with its own clock that tests move by hand."""
+    """The gossip core of node n0, with a clock that tests advance manually."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""News: bounded in number, in bytes and in repeats."""
+"""Tests for the gossip broadcast queue and its limits on count, bytes and retransmissions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a core does with what it hears, apart from probing: answering, spreading, comparing, joining, leaving."""
+"""Tests for the gossip core apart from probing: replies, dissemination, state sync, joining and leaving."""
 
 from __future__ import annotations
 

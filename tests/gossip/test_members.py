@@ -1,4 +1,4 @@
-"""The rules by which one opinion beats another. Rows of the table in `cluster.gossip.members`."""
+"""Tests for the precedence rules for membership updates, following the table in `cluster.gossip.members`."""
 
 from __future__ import annotations
 

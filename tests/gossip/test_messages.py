@@ -1,4 +1,4 @@
-"""Packets: what is read is within its bounds, what is not is refused by name."""
+"""Tests for gossip packet decoding: valid packets respect the limits, and invalid ones are rejected with a specific error."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Whole clusters of real cores under virtual time: how soon the dead are known, that the living are left alone, that all meet.
+"""Tests for clusters of real gossip cores in virtual time: detection latency, absence of false positives, and convergence.
 
-Every run is decided by its seed. Times are virtual; the bounds are those of the protocol, not of the machine.
+The seed determines each run. Times are virtual, so the bounds depend on the protocol and not on the machine.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The half of failure detection that looks: whom, when, and which answers count."""
+"""Tests for probing in the failure detector: target selection, timing, and which responses count."""
 
 from __future__ import annotations
 

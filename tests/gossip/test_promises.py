@@ -1,6 +1,7 @@
-"""What gossip promises, over many seeds: everybody who died is found out about, nobody who lives is buried, all agree again.
+"""Tests for the gossip guarantees over many seeds: every failure is detected, no live node is declared dead, and views
+converge.
 
-Whole clusters of real cores under virtual time, hurt by `chaos.gossip`. A seed that fails is replayed by its number.
+Clusters of real cores run in virtual time under faults from `chaos.gossip`. A failing seed can be replayed by its number.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""From opinions to a view: verdicts in cuts, flapping members held down."""
+"""Tests for the stable membership view: correlated failures are reported together, and flapping members are damped."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The timer of a suspicion, and the figures it is made of."""
+"""Tests for the suspicion timer and its parameters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Comparing tables: at the cost of what differs, with what each side knows better, and with deaths as old as they are."""
+"""Tests for anti-entropy of membership tables: only differences are sent, newer state wins, and deaths keep their age."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""With whom tables are compared, and when: the missing with growing waits, who came back at once."""
+"""Tests for the anti-entropy schedule: missing members are retried with backoff, and returning members sync immediately."""
 
 from __future__ import annotations
 

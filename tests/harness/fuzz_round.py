@@ -32,7 +32,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 class FailureLog:
-    """Appends the id of each failed test to a file immediately, because the round may be interrupted."""
+    """A pytest plugin that appends the ID of each failed test to a file immediately, because the round may be interrupted."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

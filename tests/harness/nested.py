@@ -1,4 +1,4 @@
-"""A throwaway project with the plugins of this directory, for tests that need a whole run of pytest."""
+"""A temporary project with this directory's plugins, for tests that need a complete pytest run."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ timeout = 300
 
 
 class Project:
-    """A directory with test files, in which commands run as if no outer pytest existed."""
+    """A directory of test files in which commands run isolated from the outer pytest."""
 
     def __init__(self, root: Path) -> None:
         self.root = root

@@ -18,7 +18,7 @@ def seed_variables(seed: int) -> dict[str, str]:
 
 @dataclass(frozen=True)
 class Replay:
-    """A test, by its node id, and the seed of the run."""
+    """A reproducible test run: the test's node ID and the seed."""
 
     seed: int
     test: str

@@ -1,4 +1,4 @@
-"""`make fuzz` finds a planted failure, which then reproduces and can be pinned."""
+"""Tests that `make fuzz` finds a planted failure, which can then be reproduced and pinned."""
 
 from __future__ import annotations
 

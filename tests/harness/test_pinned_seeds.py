@@ -1,4 +1,7 @@
-"""Replays the failures in `tests/pinned_seeds.txt`, each in its own pytest process, because a process has only one seed."""
+"""Regression tests that replay `tests/pinned_seeds.txt`.
+
+Each runs in its own pytest process, because a process has only one seed.
+"""
 
 from __future__ import annotations
 

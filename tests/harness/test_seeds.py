@@ -1,4 +1,4 @@
-"""Gating runs get fixed seeds and examples, and `make fuzz` gets others."""
+"""Tests that gating runs use fixed seeds and examples, and that `make fuzz` varies them."""
 
 from __future__ import annotations
 

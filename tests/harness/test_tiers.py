@@ -1,4 +1,4 @@
-"""Each test is in exactly one tier."""
+"""Tests that each test belongs to exactly one tier."""
 
 from __future__ import annotations
 

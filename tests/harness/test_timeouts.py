@@ -1,4 +1,4 @@
-"""A test that hangs fails alone, wherever it hangs, and leaves no process behind."""
+"""Tests that a hanging test fails alone, wherever it hangs, and leaves no process behind."""
 
 from __future__ import annotations
 

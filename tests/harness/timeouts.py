@@ -41,7 +41,7 @@ _STDERR = pytest.StashKey[int]()
 
 
 class Interrupt(OutcomeException):
-    """Unwinds a test that has timed out.
+    """An exception that unwinds a test that has timed out.
 
     pytest still runs the remaining finalizers after this kind of exception, and Hypothesis does not try to shrink it.
     """

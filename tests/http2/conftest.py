@@ -1,4 +1,4 @@
-"""The event loop of the HTTP/2 tests, and a certificate for those with TLS."""
+"""Fixtures for the HTTP/2 tests: the event loop and a TLS certificate."""
 
 from __future__ import annotations
 

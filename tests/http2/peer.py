@@ -1,4 +1,4 @@
-"""The other side of a connection: a client of the `h2` library, wired to the core without sockets."""
+"""A test peer for the HTTP/2 server: an `h2` client that is connected to the server core without sockets."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ HEAD = b"\x88" + literal(b"content-type", b"text/plain")
 
 
 class Pair:
-    """A client and a server that hear each other at once. events: what the server's application was told."""
+    """A client and a server that are connected in memory, without delay.
+
+    events: the events that the server's application received.
+    """
 
     def __init__(self, limits: Http2Limits | None = None, *, now_ms: float = 0.0) -> None:
         self.now_ms = now_ms

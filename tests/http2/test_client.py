@@ -1,4 +1,4 @@
-"""The client on sockets: against our own server, that of grpcio, and servers that are none."""
+"""Tests for the HTTP/2 client over sockets, against Moot's server, grpcio's server, and non-HTTP/2 servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client's side of a connection against a server of another implementation."""
+"""Tests for the client side of an HTTP/2 connection, against an independent server implementation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The core of the HTTP/2 server against a client of another implementation."""
+"""Tests for the core of the HTTP/2 server, against an independent client implementation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""More connections than a server may have: sockets on which nobody speaks give way, others keep their places."""
+"""Tests for the server's connection limit: silent connections are evicted, and active ones are kept."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ways to a server: names with several addresses, sockets of this machine, and proxies."""
+"""Tests for how the client connects: host names with several addresses, Unix sockets, and proxies."""
 
 from __future__ import annotations
 

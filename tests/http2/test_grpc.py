@@ -1,4 +1,4 @@
-"""gRPC's own client against the server: messages, deadlines, cancellation, metadata, compression, and one port for all."""
+"""Tests for the server against grpcio's client: messages, deadlines, cancellation, metadata, compression, and port sharing."""
 
 from __future__ import annotations
 

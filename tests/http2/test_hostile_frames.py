@@ -1,4 +1,4 @@
-"""What a peer may not do (RFC 9113), and what it may not do too often or too much: each has its error and a bounded cost."""
+"""Tests that a peer's violations of RFC 9113 and its floods each produce the right error at bounded cost."""
 
 from __future__ import annotations
 

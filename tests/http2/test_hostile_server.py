@@ -1,4 +1,4 @@
-"""What a server may not do to a client, and what it may not do too often or too much: each has its error and a bounded cost."""
+"""Tests that a server's protocol violations and floods each produce the right error in the client at bounded cost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What callers leave unfinished has a bound for each connection, each address and all, and one of memory."""
+"""Tests for the limits on unfinished requests: per connection, per address, in total, and in memory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whoever asks without an account and reads nothing makes a server hold few answers. Who reads gets all of them."""
+"""Tests that a server buffers few responses for an unauthenticated client that does not read, and serves one that does."""
 
 from __future__ import annotations
 

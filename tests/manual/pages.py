@@ -1,4 +1,4 @@
-"""Reads the pages of the manual: the commands that they print, what these show, and the files that readers save."""
+"""A parser for the manual's pages that extracts commands, their expected output, and the files that readers save."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ PROGRAM = "program.py"
 
 @dataclass(frozen=True, slots=True)
 class Typed:
-    """A command, and the line of the page that it begins in. shown: the output that the page shows below it."""
+    """A command from the manual, with the line on which it begins.
+
+    shown: the output that the page shows below it.
+    """
 
     page: Path
     line: int
@@ -37,7 +40,11 @@ class Typed:
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A fenced block. before: the paragraph in front of it. line: the number of its first line."""
+    """A fenced code block.
+
+    before: the preceding paragraph.
+    line: the number of its first line.
+    """
 
     language: str
     before: str

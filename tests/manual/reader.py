@@ -1,4 +1,4 @@
-"""Somebody who follows the manual: types its commands, with the files in the folder that its pages have readers save."""
+"""A simulated reader of the manual, who runs its commands in a directory with the files that its pages provide."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TIMEOUT_S = 60
 
 @dataclass(frozen=True)
 class Following:
-    """A command that goes on until Ctrl-C."""
+    """A command that runs until it receives Ctrl-C."""
 
     text: str
     child: Any
@@ -37,8 +37,11 @@ class Following:
 
 
 class Reader:
-    """folder: where the reader is now. local: the cluster that commands find; None if the reader is on another machine, where a
-    saved context names one. places: texts of the manual, and what stands for them here, such as an address.
+    """A simulated reader who runs the manual's commands.
+
+    folder: the current working directory.
+    local: the cluster that commands find; None if the reader is on another machine, where a saved context names one.
+    places: maps strings in the manual, such as an address, to their substitutes in the test.
     """
 
     def __init__(self, folder: Path, local: LocalCluster, places: dict[str, str]) -> None:

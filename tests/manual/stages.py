@@ -1,7 +1,7 @@
-"""What there is before somebody types a command of the manual, and the commands that cannot run in a test.
+"""The setup that each command of the manual needs, and the list of commands that cannot run in a test.
 
-Each entry names the beginning of a command, so it still counts when the command moves to another page. The beginning may go on
-with the output that the page shows, to tell equal commands apart. Commands without an entry run as they are.
+Each entry is keyed by a command's prefix, so it still applies if the command moves to another page. The prefix may extend into
+the output that the page shows, to distinguish identical commands. Commands without an entry run without setup.
 """
 
 from __future__ import annotations
@@ -238,7 +238,7 @@ def without(*dead: str, told: str = "healthy") -> Stage:
 
 
 class Greedy:
-    """Users whose messages always reach their budget, until somebody has seen what `moot status` says of them."""
+    """A load of users whose messages always exhaust their budget. It runs until `moot status` has reported them."""
 
     def __init__(self) -> None:
         self._over = Event()

@@ -1,7 +1,7 @@
-"""Every command of the manual runs as it is printed, and shows what the page shows.
+"""Tests that every command in the manual runs as printed and produces the output shown.
 
-The commands are taken from the pages. All pages share a cluster of five nodes, as `moot up --nodes 5` makes it, and a secure
-one with an archive. stages.py says what there is before a command, and which commands cannot run here.
+The commands are extracted from the pages. All pages share a five-node cluster, as `moot up --nodes 5` creates it, and a secure
+cluster with an archive. stages.py defines each command's setup and lists the commands that cannot run here.
 """
 
 from __future__ import annotations

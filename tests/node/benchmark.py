@@ -1,8 +1,8 @@
-"""Measures what traces cost: `python tests/node/benchmark.py [rounds]`.
+"""A benchmark of the cost of tracing: `python tests/node/benchmark.py [rounds]`.
 
-Three real pumps run in one thread with memory engines, and get batches of messages. Rounds with and without traces alternate in
-one process, so only the ratio of their times is meaningful. With traces, one call in a hundred is recorded, and its spans are
-made, but sent nowhere.
+Three real node cores with in-memory engines run in one thread and receive batches of messages. Rounds with and without tracing
+alternate in one process, so only the ratio of their times is meaningful. With tracing, one call in a hundred is sampled, and
+its spans are built but not exported.
 """
 
 from __future__ import annotations

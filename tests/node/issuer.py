@@ -1,4 +1,4 @@
-"""An issuer on this machine that speaks HTTPS, as a provider of logins does."""
+"""A fake token issuer that serves HTTPS on the local machine, like an identity provider."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ AUTHORITY = CertificateAuthority.create()
 
 
 class LocalIssuer:
-    """pages: what it answers, by path: JSON, or the bytes after the status line. None stands for no answer at all."""
+    """A running fake token issuer.
+
+    pages: the response for each path: JSON, the raw bytes after the status line, or None for no response.
+    """
 
     def __init__(self) -> None:
         self.base = ""

@@ -1,4 +1,4 @@
-"""Who may do what at a real node of a secure cluster, and where its secrets are not."""
+"""Tests for authorization on a real node of a secure cluster, and that its secrets do not leak."""
 
 from __future__ import annotations
 

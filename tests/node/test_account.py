@@ -1,4 +1,4 @@
-"""The account of a space: what nodes draw is theirs once, however often and late they ask."""
+"""Tests for a space's account: each debit by a node applies once, even if the request is repeated or late."""
 
 from __future__ import annotations
 

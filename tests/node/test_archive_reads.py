@@ -1,4 +1,4 @@
-"""What the pump wants of the archive is read beside each other: one object that does not come holds up no other."""
+"""Tests that the node core's archive reads run concurrently, so that one stalled object blocks no other."""
 
 from __future__ import annotations
 

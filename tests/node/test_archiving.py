@@ -1,4 +1,4 @@
-"""A node stores what it ships, and waits for no store."""
+"""Tests that a node uploads objects to the archive without blocking on the object store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How long clients wait for answers."""
+"""Tests for the measurement of client request latency."""
 
 from __future__ import annotations
 

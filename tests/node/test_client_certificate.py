@@ -1,4 +1,4 @@
-"""A certificate of a public authority for clients, which other tools renew while the node runs."""
+"""Tests for a client-facing certificate from a public CA, which external tools renew while the node runs."""
 
 from __future__ import annotations
 

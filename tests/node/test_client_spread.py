@@ -1,4 +1,4 @@
-"""Where a node sends clients when it has clearly more than others."""
+"""Tests for where a node redirects clients when it has significantly more than other nodes."""
 
 from __future__ import annotations
 

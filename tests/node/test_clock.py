@@ -1,4 +1,4 @@
-"""The clock of a node."""
+"""Tests for a node's clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node does with the room on its disk, and how soon it looks at it again."""
+"""Tests for how a node manages free disk space, and how often it measures it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guard interrupts author code by CPU time and memory, and leaves code alone that its steps explain."""
+"""Tests that the guard interrupts document code on CPU time and memory, unless its steps account for the usage."""
 
 import signal
 import subprocess

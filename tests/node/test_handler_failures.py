@@ -1,4 +1,4 @@
-"""Code that fails has a line in the log, and cannot fill it."""
+"""Tests that handler failures are logged, but cannot flood the log."""
 
 from datetime import timedelta
 

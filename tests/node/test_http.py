@@ -1,4 +1,4 @@
-"""HTTP is off unless a port is named, costs nothing then, and has a port of its own."""
+"""Tests that a node's dedicated HTTP port is disabled by default, costs nothing then, and is not shared."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""People log in with the tokens of their provider, whose keys nodes fetch and the cluster decides about.
+"""Tests for logins with an identity provider's tokens. Nodes fetch the provider's keys, and the cluster commits them.
 
-The provider is a server on this machine, and the system document is there at once.
+The provider is a local server, and the system document responds immediately.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Metrics with labels stay bounded, and their counters never fall."""
+"""Tests that labeled metrics have bounded cardinality and monotonic counters."""
 
 from cluster.node.labelled_metrics import LABELS_MAX, OTHER, BoundedCounter
 

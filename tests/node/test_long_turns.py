@@ -1,4 +1,4 @@
-"""What the log says about a turn that took long."""
+"""Tests for the logging of slow turns."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The order in which a node runs its turns and writes to its clients."""
+"""Tests for the order in which a node runs its turns and writes to its clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The metrics that a real node exports."""
+"""Tests for the metrics that a real node exports."""
 
 from __future__ import annotations
 

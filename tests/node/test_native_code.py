@@ -1,4 +1,4 @@
-"""Nodes compile modules of WebAssembly in another process, and keep what comes out."""
+"""Tests that nodes compile WebAssembly modules in a separate process and cache the native code."""
 
 from __future__ import annotations
 

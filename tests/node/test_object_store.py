@@ -1,4 +1,4 @@
-"""The same promises hold for a folder and for an S3 service; and nobody asks a cloud for credentials unless told to."""
+"""Tests that directory and S3 object stores give the same guarantees, and that cloud credential lookup is opt-in."""
 
 from __future__ import annotations
 

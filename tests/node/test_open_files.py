@@ -1,4 +1,4 @@
-"""A node that may open few files: it keeps some for itself, and what it cannot measure is unknown."""
+"""Tests for a node with few file descriptors: it reserves some for itself, and reports failed measurements as unknown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log of a machine names its wrong clock, once, and says when it is right again."""
+"""Tests that a node logs once that its clock is wrong, and once when it is correct again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node counts the packets to its peers."""
+"""Tests for a node's counters of packets sent to its peers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The marker of the running command survives the process, and a command that ended it twice is suspected."""
+"""Tests that the marker of the running command survives a crash, and that two crashes make the command a suspect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node tells a power loss from a crash of its process, and from a reboot after an orderly stop."""
+"""Tests that a node distinguishes a power loss from a process crash and from a reboot after a clean shutdown."""
 
 import pytest
 

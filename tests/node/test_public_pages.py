@@ -1,4 +1,4 @@
-"""Requests without a proof reach no leader of a space whose code has no page for everybody."""
+"""Tests that unauthenticated requests never reach a leader of a space whose code has no public page."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The archive of a cluster that runs for days is made smaller, and whoever reads it meanwhile finds it whole."""
+"""Tests that retention shrinks the archive of a long-running cluster, and that concurrent readers see it consistent."""
 
 from __future__ import annotations
 

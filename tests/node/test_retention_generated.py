@@ -1,5 +1,6 @@
-"""After retention, every moment of the window is restored as before: in generated histories with idle shards, splits, gaps,
-recoveries, and bases that lack an object.
+"""Tests that retention does not change the restore of any time in the window.
+
+The generated histories have idle shards, splits, gaps, recoveries, and bases with a missing object.
 """
 
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""The order in which a node stops, and what it guarantees when its start or its shutdown fails."""
+"""Tests for a node's shutdown order, and for its guarantees when startup or shutdown fails."""
 
 from __future__ import annotations
 

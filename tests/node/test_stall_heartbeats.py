@@ -1,4 +1,4 @@
-"""When a node repeats its heartbeats: only in a long step, and only for a limited time."""
+"""Tests that a node repeats its heartbeats only while its event loop is blocked, and only for a limited time."""
 
 from __future__ import annotations
 

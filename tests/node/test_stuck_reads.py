@@ -1,4 +1,4 @@
-"""A read that was running when a stuck process ended is refused after the next start."""
+"""Tests that a read that was running when a stuck process was killed is rejected after the restart."""
 
 import pytest
 

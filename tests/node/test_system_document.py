@@ -1,4 +1,4 @@
-"""What a node does with a command of its own while no leader answers, and what it says when it gives up."""
+"""Tests for how a node retries its own commands while no leader responds, and what it reports when it gives up."""
 
 from __future__ import annotations
 

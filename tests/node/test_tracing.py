@@ -1,4 +1,4 @@
-"""One message is one trace, from its client to whoever hears of it, and whatever follows from it belongs there, too."""
+"""Tests that one trace covers a message from its client to its recipients, including all follow-up work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `moot status` says of disks, networks, code, workers and clients, from what nodes tell about their last seconds."""
+"""Tests for the findings of `moot status` about disks, networks, code, workers and clients, from recent node metrics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot top` adds up what the nodes tell."""
+"""Tests that `moot top` aggregates the reports of all nodes."""
 
 from cluster.overview.busy import KINDS, added_up
 

@@ -1,4 +1,4 @@
-"""Reading the history of a document from a node, page by page."""
+"""Tests for reading a document's history from a node with pagination."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `moot doc links` shows, from the records of a simulated cluster."""
+"""Tests for the output of `moot doc links`, using the checkpoints of a simulated cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Answers of nodes as JSON."""
+"""Tests for the conversion of node responses to JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `moot status` says of slow answers, from what nodes tell about their last seconds."""
+"""Tests for the findings of `moot status` about high latency, from recent node metrics."""
 
 from __future__ import annotations
 

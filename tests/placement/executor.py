@@ -1,4 +1,4 @@
-"""A cluster without a network: shards whose leaders do what a plan orders, one step at a time, as `next_step` says."""
+"""A model cluster without a network, whose shard leaders execute a placement plan step by step using `next_step`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,12 @@ RULES = PlacementRules(dead_after_ms=20_000.0, warm_up_ms=10_000.0, balance_afte
 
 @dataclass
 class Shard:
-    """now: its configuration. leader: None while a majority is away. filled: learners that have everything."""
+    """A model of one shard.
+
+    now: its current configuration.
+    leader: None while a majority is offline.
+    filled: the learners that have caught up.
+    """
 
     id: ShardId
     now: Configuration
@@ -66,8 +71,12 @@ class Shard:
 
 
 class Executor:
-    """nodes: changed by tests. `run` lets time pass; after each change it looks that no shard lost its quorum by it, stands
-    twice on a node, or is moved in two ways at once.
+    """A model cluster that executes placement plans.
+
+    `run` advances time. After each change it asserts that the change cost no shard its quorum, and that no shard has two
+    replicas on one node or two concurrent moves.
+
+    nodes: the nodes, which tests may modify.
     """
 
     def __init__(self, nodes: Mapping[str, NodeView], placements: Mapping[int, list[str]], **settings: object) -> None:

@@ -1,4 +1,4 @@
-"""The rules of the controller, each by name, on small clusters."""
+"""Tests for each rule of the placement controller, on small clusters."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""From any state the controller comes to an end, and there everything is as the rules say; on the way nothing is at risk.
+"""Tests that the placement controller converges safely from any state to one that satisfies its rules.
 
-What must hold at every step is asserted by the executor: quorum, one move a shard, one replica of a shard a node, room.
+The executor asserts the invariants at every step: quorum, one move per shard, one replica of a shard per node, and capacity.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What stands in the way of a drain or a decommission."""
+"""Tests for the conditions that block a drain or a decommission."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The steps of a move, against a model of the shard; and what operators may ask for and are shown."""
+"""Tests for the steps of a move against a model shard, and for the operator's requests and progress reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The recovery planner, on generated histories of splits whose survivors and archive are of random ages."""
+"""Tests for the recovery planner, on generated split histories with survivors and archives of random ages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which shards are divided, when, and what becomes of the halves."""
+"""Tests for split planning: which shards are split, when, and where the halves are placed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The estimate of how long moves will take."""
+"""Tests for the estimate of how long the remaining moves will take."""
 
 from __future__ import annotations
 

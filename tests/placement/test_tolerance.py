@@ -1,4 +1,4 @@
-"""What a cluster stands, beside a twin that tries every set of nodes."""
+"""Tests for the calculation of a cluster's fault tolerance, against a brute-force search over all sets of nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Illegal configurations are refused, and every value has a source."""
+"""Tests that invalid configurations are rejected, and that every value has a source."""
 
 from __future__ import annotations
 

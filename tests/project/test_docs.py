@@ -1,4 +1,4 @@
-"""What the documentation tells people to type exists, and what it shows them to write runs."""
+"""Tests that the commands in the documentation exist and that its code samples run."""
 
 from __future__ import annotations
 

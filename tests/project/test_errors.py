@@ -1,4 +1,4 @@
-"""The tree of errors: each branch keeps its promise about state, and docs/errors.md shows what exists."""
+"""Tests for the error hierarchy: each branch keeps its guarantee about state, and docs/errors.md is current."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Only the listed code turns state into JSON, or declares bytes fit to leave a node. See docs/internals/exits.md.
+"""Tests that only allowlisted code serializes state to JSON or marks bytes as safe to send. See docs/internals/exits.md.
 
 mypy checks that replies, deltas and events carry one of the types in cluster/payloads.py. These tests check who makes them. An
 entry is a package, a module or a function below `cluster`. Adding one needs a review for privacy.

@@ -1,4 +1,4 @@
-"""The event loop that keeps the timeouts of tests independent of the machine's load."""
+"""Tests for the event loop that makes test timeouts independent of the machine's load."""
 
 from __future__ import annotations
 

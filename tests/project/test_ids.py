@@ -1,4 +1,4 @@
-"""Names are judged once, on the way in, and a name that passed survives the way out and back."""
+"""Tests that names are validated once, on input, and that valid names round-trip."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The import contracts hold, and they are not decoration: a planted violation of each is found."""
+"""Tests that the import contracts hold, and that a planted violation of each is detected."""
 
 from __future__ import annotations
 

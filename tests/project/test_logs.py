@@ -1,4 +1,4 @@
-"""The log of a node: events with names, for people and for programs."""
+"""Tests for a node's structured log, in its human-readable and machine-readable formats."""
 
 import ast
 import io

@@ -1,4 +1,4 @@
-"""docs/architecture.md says where the messages between nodes are, and each of them says what it is for."""
+"""Tests that docs/architecture.md lists the files that define peer messages, and that each message is documented."""
 
 from __future__ import annotations
 

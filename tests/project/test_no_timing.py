@@ -1,4 +1,4 @@
-"""No test asserts on a measured duration, because its verdict would depend on the machine and its load.
+"""Tests that no test asserts on a measured duration, which would depend on the machine and its load.
 
 Count steps, calls or bytes instead, inject a clock, or move the check to a benchmark. To guard against a hang, use
 `asyncio.timeout` or compare the clock with a deadline.

@@ -1,4 +1,4 @@
-"""The supported Python versions: the runtime check, and the package metadata and Makefile that must agree with it."""
+"""Tests for the supported Python versions: the runtime check, and the package metadata and Makefile that must match it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The known traps of Raft and of gossip, and the claims of the Raft paper, have tests that name them."""
+"""Tests that each known pitfall of Raft and gossip, and each claim of the Raft paper, has a test that names it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The README's example document does what its comments say, and its picture is current. tests/smoke runs its commands."""
+"""Tests that the README's example document matches its comments, and that its picture is current.
+
+tests/smoke runs its commands.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The CLI, gRPC and metrics references are up to date and complete."""
+"""Tests that the CLI, gRPC and metrics references are up to date and complete."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table at the end of docs/security.md: every promise names tests that exist."""
+"""Tests that every guarantee in the table at the end of docs/security.md names existing tests."""
 
 from __future__ import annotations
 

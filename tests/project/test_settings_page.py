@@ -1,4 +1,4 @@
-"""docs/settings.md shows every setting, and every environment variable that the source asks for."""
+"""Tests that docs/settings.md lists every setting and every environment variable that the source reads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The conversion of the repository's Markdown files to the pages of the site. `make docs` checks the real pages."""
+"""Tests for the conversion of the repository's Markdown files to site pages. `make docs` checks the real pages."""
 
 from __future__ import annotations
 

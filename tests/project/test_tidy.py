@@ -1,4 +1,4 @@
-"""Rules of this repository that no linter knows."""
+"""Tests for repository conventions that no linter enforces."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A running node takes the ways that docs/internals/tour.md shows."""
+"""Tests that a running node follows the call paths in docs/internals/tour.md."""
 
 from __future__ import annotations
 

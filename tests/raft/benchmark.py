@@ -1,7 +1,7 @@
-"""What the core costs: `python -m tests.raft.benchmark`.
+"""A benchmark of the Raft core: `python -m tests.raft.benchmark`.
 
-One proposal of 100 payloads of 100 bytes is carried to commit on three cores in one thread, without disk and network. Each
-line is the median of one step in microseconds, so that a busy machine shows up less.
+Three cores in one thread, without disk or network, commit one proposal of 100 payloads of 100 bytes. Each line reports the
+median of one step in microseconds, which reduces the noise of a busy machine.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ CONFIGURATION = Configuration((ReplicaId(1), ReplicaId(2), ReplicaId(3)))
 
 
 class NothingStored:
-    """The stable log of a group that has just been made; the cores answer everything else from memory."""
+    """The empty stable log of a new group. The cores serve everything else from memory."""
 
     snapshot = SnapshotMeta(LogIndex(0), Term(0), CONFIGURATION)
     last_index = LogIndex(0)
@@ -49,7 +49,7 @@ class NothingStored:
 
 
 class HeardJustNow:
-    """Liveness in which everybody is well."""
+    """A fake liveness source that reports every peer as alive."""
 
     now_ms = -math.inf
 

@@ -1,4 +1,4 @@
-"""The option that regenerates the expected output of scenarios."""
+"""The pytest option that regenerates the expected output of scenarios."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A disk that forgets what was not synced: atomic writes, a visible and a durable image, and crashes between them."""
+"""A fake disk that loses unsynced writes in a crash. Writes are atomic, and it keeps a visible and a durable image."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 
 @dataclass(slots=True)
 class Image:
-    """What one disk holds: (term, vote), the snapshot with its machine, and the entries behind it."""
+    """The contents of one disk: term and vote, the snapshot with its state machine, and the entries after it."""
 
     hard_state: HardState
     snapshot: SnapshotMeta
@@ -63,7 +63,11 @@ class Write:
 
 
 class Disk:
-    """Implements LogStorage. `visible` is what reads see; `durable` is what a crash leaves at least."""
+    """A fake disk that implements LogStorage.
+
+    visible: the image that reads see.
+    durable: the image that is guaranteed to survive a crash.
+    """
 
     def __init__(self, configuration: Configuration) -> None:
         empty = SnapshotMeta(LogIndex(0), Term(0), configuration)

@@ -1,8 +1,10 @@
-"""A cluster of real cores in virtual time: a network that loses, delays, repeats and reorders, disks that forget what was not
-synced, node-pair liveness with boot generations, and crashes. One seed decides everything.
+"""A deterministic simulation of a cluster of real Raft cores in virtual time.
 
-After every event the cluster checks the four safety properties of the paper's figure 3, that what is committed is durable at
-a majority, and that reads are linearizable. Scripted tests use it with the faults off; then every hop takes one millisecond.
+The network loses, delays, duplicates and reorders messages, nodes crash, and disks lose unsynced writes. Liveness is tracked
+per node pair, with boot generations. One seed determines the whole run.
+
+After every event the cluster checks the four safety properties of the paper's figure 3, that committed entries are durable on a
+majority, and that reads are linearizable. Scripted tests disable the faults; every hop then takes one millisecond.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ TEST_CONFIG = RaftConfig(invariants_checked=True)
 
 @dataclass(slots=True)
 class Faults:
-    """What the network and disks do. The default does nothing wrong."""
+    """The fault settings for the network and the disks. The default injects no faults."""
 
     loss: float = 0.0
     duplication: float = 0.0
@@ -53,7 +55,7 @@ class Faults:
 
 
 class Cluster:
-    """Nodes, the network between them, virtual time, and the checks."""
+    """A simulated Raft cluster: its nodes, network, virtual time and invariant checks."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""One replica of a simulated cluster: a real core with its disk, its share of node-pair liveness and its state machine."""
+"""One replica of a simulated cluster: a real Raft core with its disk, its view of peer liveness and its state machine."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class BeatAck:
 
 
 class Node:
-    """One replica with its disk, its share of liveness and its state machine (the list of applied entries)."""
+    """One replica with its disk, its view of peer liveness and its state machine (the list of applied entries)."""
 
     def __init__(self, cluster: Cluster, replica: ReplicaId, configuration: Configuration) -> None:
         self.cluster = cluster

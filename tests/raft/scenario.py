@@ -1,11 +1,11 @@
-"""Scenarios: stories about real cores in plain text, with what happened written under each command.
+"""An interpreter for data-driven Raft scenarios: plain-text commands to real cores, each followed by its output.
 
     # A comment, or an empty line.
     > command argument name=value
-      what happened
+      expected output
 
-Nothing happens by itself: messages wait until they are delivered or dropped, writes until they are synced, time until it
-elapses. Replicas that a command does not name do nothing. `COMMANDS` below lists what can be said.
+Nothing happens automatically: messages wait until a command delivers or drops them, writes until it syncs them, and time until
+it advances the clock. A command affects only the replicas that it names. `COMMANDS` lists the available commands.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Mail(NamedTuple):
 
 
 class Replica:
-    """One core with its disk and what its node knows of others. Implements Liveness."""
+    """One Raft core with its disk and its node's view of the peers. Implements Liveness."""
 
     def __init__(self, scenario: Scenario, replica: ReplicaId, configuration: Configuration) -> None:
         self.scenario = scenario
@@ -153,7 +153,10 @@ class Replica:
 
 
 class Scenario:
-    """Runs commands; `said` is what happened since the last one."""
+    """An interpreter for the commands of one scenario.
+
+    said: the output since the last command.
+    """
 
     def __init__(self) -> None:
         self.config = RaftConfig(invariants_checked=True)

@@ -1,4 +1,4 @@
-"""One core and its disk, its peers played by the test: what it does is read from its effects, message by message."""
+"""A harness for one Raft core and its disk. The test plays the peers and inspects the core's effects after each message."""
 
 from __future__ import annotations
 
@@ -76,9 +76,10 @@ def configured(core: Raft) -> tuple[list[int], list[int], list[int]]:
 
 
 class Solo:
-    """Replica 1 unless said otherwise, with `log` as terms of its entries from index 1 on.
+    """A single Raft core under test, by default replica 1. `log` gives the terms of its entries, starting at index 1.
 
-    Time stands still until a test moves `now_ms`. Writes reach the disk at once and are durable when `persist` is called.
+    Time advances only when a test changes `now_ms`. Writes reach the disk immediately and become durable when `persist` is
+    called.
     """
 
     def __init__(

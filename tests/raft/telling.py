@@ -1,4 +1,4 @@
-"""How scenarios put messages, entries and configurations into words."""
+"""Formatters for the messages, entries and configurations in scenario output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A configuration lives and dies with its entry: rollback, restart, compaction, snapshots (thesis 4.1)."""
+"""Tests that a configuration follows its log entry through rollback, restart, compaction and snapshots (thesis 4.1)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""Whatever comes, in whatever order: a core takes it, refuses it by name, or says that something durable is damaged. Peers may
-be old, late, or wrong; no message ends a node by an assertion.
+"""Tests that a Raft core handles any sequence of events without failing an assertion.
+
+Peers may be outdated, late or wrong. The core accepts each event, rejects it with a specific error, or reports corrupt durable
+state.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Numbers out of range are refused before anything runs with them."""
+"""Tests that out-of-range Raft settings are rejected before they are used."""
 
 from __future__ import annotations
 

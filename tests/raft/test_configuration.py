@@ -1,4 +1,4 @@
-"""The rules of changing who votes, against brute force: every quorum of one step meets every quorum of the next."""
+"""Tests for the membership change rules, against brute force: all quorums of consecutive configurations intersect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every event and message has a chosen answer in every role, and bad input changes nothing."""
+"""Tests that every role defines a response to every event and message, and that invalid input changes nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Votes and pre-votes, by paper section and trap."""
+"""Tests for votes and pre-votes, organized by paper section and known pitfall."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who keeps a leader, who ends belief in it, how it is replaced: stickiness, LeaderLost, CheckQuorum, returning replicas."""
+"""Tests for leader retention and failover: leader stickiness, LeaderLost, CheckQuorum, and rejoining replicas."""
 
 from __future__ import annotations
 

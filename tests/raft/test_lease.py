@@ -1,4 +1,4 @@
-"""Reads answered from a lease (thesis 6.4.1), and every promise that they rest on."""
+"""Tests for lease reads (thesis 6.4.1) and every guarantee on which they depend."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lineages: line numbers are unique and ordered, and forks of older releases keep their meaning."""
+"""Tests for log lineages: their numbers are unique and ordered, and forks from older releases keep their meaning."""
 
 import msgspec
 import pytest

@@ -1,4 +1,4 @@
-"""The log against a plain list of (term, payload), under random operations, with and without memory of old entries."""
+"""Model-based tests of the Raft log against a list of (term, payload), with and without cached old entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changing who votes while the group works (paper section 6, thesis chapter 4)."""
+"""Tests for membership changes in a running group (paper section 6, thesis chapter 4)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""Claims of the Raft paper (Ongaro and Ousterhout 2014) that no other test of this folder tells. paper.md beside it
-has the whole list, with the test for each.
+"""Tests for the claims of the Raft paper (Ongaro and Ousterhout 2014) that no other test here covers.
+
+paper.md in this directory lists all claims, each with its test.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Windows, probes, retries, hints, and the memory of recent entries."""
+"""Tests for pipelined replication: in-flight windows, probes, retries, hints, and the cache of recent entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Majorities against brute force: every subset of voters is tried."""
+"""Tests for quorum calculations, against a brute-force search over all subsets of voters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ReadIndex: linearizable reads without log entries (thesis 6.4)."""
+"""Tests for ReadIndex: linearizable reads without log entries (thesis 6.4)."""
 
 from __future__ import annotations
 

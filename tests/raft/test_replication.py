@@ -1,4 +1,4 @@
-"""Proposing, following and committing, by paper section and trap."""
+"""Tests for proposing, replicating and committing entries, organized by paper section and known pitfall."""
 
 from __future__ import annotations
 

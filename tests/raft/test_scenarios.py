@@ -1,4 +1,7 @@
-"""Every story in tests/raft/scenarios happens as it is written there. `--rewrite` writes what happens now; read the diff."""
+"""Tests that every scenario in tests/raft/scenarios produces its recorded output.
+
+`--rewrite` records the current output; review the diff.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real cores under seeded faults: safe after every event, live once the faults end."""
+"""Tests for real Raft cores under seeded faults: safety after every event, and liveness once the faults end."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sleep: who may, what wakes, and that nothing which a timer would have found out is missed."""
+"""Tests for quiescence: when a group may sleep, what wakes it, and that it misses nothing that a timer would detect."""
 
 from __future__ import annotations
 

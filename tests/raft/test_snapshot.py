@@ -1,4 +1,4 @@
-"""Compaction, and followers whose next entry is gone (paper 7)."""
+"""Tests for log compaction, and for followers whose next entry has been compacted (paper section 7)."""
 
 from __future__ import annotations
 

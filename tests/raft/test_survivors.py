@@ -1,4 +1,4 @@
-"""Elections after a change of voters broke off and a member died for good: the survivors' logs may disagree on who votes."""
+"""Tests for elections after an interrupted membership change and a permanent failure, when survivors disagree on the voters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Leadership handed over on purpose (thesis 3.10): fast when it works, harmless when it does not."""
+"""Tests for leadership transfer (thesis 3.10): it is fast when it succeeds and harmless when it fails."""
 
 from __future__ import annotations
 

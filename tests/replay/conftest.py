@@ -1,4 +1,4 @@
-"""Histories come from simulations, so these tests have their fixture."""
+"""The simulation fixture, which the replay tests use to produce histories."""
 
 from tests.simulate.conftest import define
 

@@ -1,4 +1,4 @@
-"""A command that was aborted never runs again: not in a replay, not in a shadow run, and not after its document is thawed."""
+"""Tests that an aborted command is never executed again: in a replay, in a shadow run, or after its document is thawed."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Going back and forth in a history."""
+"""Tests for moving a cursor forward and backward through a history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shadow replay finds every kind of difference between old and new code."""
+"""Tests that shadow replay detects every kind of difference between old and new code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Earlier states of a document, made from its history: views, differences, causes and audits."""
+"""Tests for reconstructing a document's earlier states from its history: views, diffs, causes and audits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restores the archive of a world into a new one."""
+"""Helpers that restore the archive of one simulated cluster into a new one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an archive has is known by name: what can be restored, what is missing, what is damaged or foreign."""
+"""Tests for the archive catalog, which uses object names to find what is restorable, missing, corrupt or foreign."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A restore neither loses nor repeats what documents send each other, and reports what it omits or cannot verify."""
+"""Tests that a restore neither loses nor duplicates messages between documents, and reports what it omits or cannot verify."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The newest consistent cut through logs that exist only as lists of causes."""
+"""Tests for finding the newest consistent cut, on logs that are modeled as lists of causal dependencies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A plan reads the packs, code and large files that it depends on, and refuses only what would make a loss worse."""
+"""Tests that a plan reads the packs, code and large files that it needs, and rejects only steps that would worsen a loss."""
 
 from __future__ import annotations
 

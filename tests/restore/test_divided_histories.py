@@ -1,4 +1,4 @@
-"""Restores around splits that the archive lacks, or that a recovery has lost or repeated: no document vanishes unreported."""
+"""Tests that a restore reports every lost document if a split is missing from the archive, or was lost or repeated."""
 
 from __future__ import annotations
 

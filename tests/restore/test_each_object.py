@@ -1,4 +1,4 @@
-"""Each object of an archive is damaged or deleted in turn. A restore gives all that the others contain, and hides no loss."""
+"""Tests that a restore with any one object corrupt or deleted recovers all that the others hold, and reports the loss."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What was erased does not come back, whatever moment is restored. Everything else does."""
+"""Tests that a restore to any point in time brings back everything except erased data."""
 
 from __future__ import annotations
 

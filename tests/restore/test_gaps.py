@@ -1,4 +1,4 @@
-"""Entries after a gap do not hide the state before it: `--before-gaps` restores that, and reports the loss."""
+"""Tests for `--before-gaps`, which restores the state before a gap in the archived log and reports the loss."""
 
 from __future__ import annotations
 

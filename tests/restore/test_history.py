@@ -1,4 +1,4 @@
-"""Which objects of an archive continue a history backwards, whoever wrote them."""
+"""Tests for selecting the archive objects that extend a history backward, whichever node wrote them."""
 
 from __future__ import annotations
 

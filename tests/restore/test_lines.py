@@ -1,4 +1,4 @@
-"""A restore follows one history through recoveries and splits, and begins epochs that no earlier history had."""
+"""Tests that a restore follows one lineage through recoveries and splits, and starts epochs that were never used before."""
 
 from dataclasses import replace
 

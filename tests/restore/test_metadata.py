@@ -1,4 +1,4 @@
-"""What the restored cluster has decided: what the old one had, for one node and the shards that are restored."""
+"""Tests for the metadata of a restored cluster: that of the old cluster, adapted to one node and the restored shards."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Archives of earlier releases are restored.
+"""Tests for restoring the archives of earlier releases.
 
-Each file in `archives` was written by the code of its release, in a world of `tests.core.archiving.store`: three additions to
-the document `a`, a recovery from one node, and two more. It has the objects, and the document's last view and position.
+Each file in `archives` was written by its release, in a simulated cluster from `tests.core.archiving.store`: three additions to
+the document `a`, a recovery from one node, and two more additions. It holds the objects and the document's last view and
+position.
 """
 
 import json

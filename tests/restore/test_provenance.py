@@ -1,4 +1,4 @@
-"""A recovery uses an archive only if it holds the history of the survivors."""
+"""Tests that a recovery uses an archive only if it holds the survivors' history."""
 
 import pytest
 

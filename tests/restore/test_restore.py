@@ -1,4 +1,4 @@
-"""A lost cluster comes back from its archive: documents, sessions, and what they wait for."""
+"""Tests for restoring a lost cluster from its archive: documents, sessions and pending work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A shard that lost its majority gets from the archive what the survivor had not heard."""
+"""Tests that a shard that lost its quorum fetches the entries that its survivor missed from the archive."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which node the router picks for an operation."""
+"""Tests for which node the router selects for an operation."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""Providers of logins as their documentation describes them: where their keys are, and what their tokens say. They sign with
-keys of the tests, under addresses that the tests choose.
+"""Fake identity providers whose key locations and token claims follow the real providers' documentation.
+
+They sign with test keys and use addresses that the tests choose.
 """
 
 from __future__ import annotations
@@ -36,8 +37,12 @@ def jwk(key: Any, kid: str, algorithm: str, **more: str) -> dict[str, Any]:
 
 @dataclass(frozen=True)
 class Provider:
-    """issuer, audience: for `moot authority add`. pages: what it answers, by path. claims: of its tokens, without times. agent:
-    whom they name.
+    """A fake identity provider.
+
+    issuer, audience: the arguments for `moot authority add`.
+    pages: the response for each path.
+    claims: the claims of its tokens, without timestamps.
+    agent: the user that its tokens identify.
     """
 
     issuer: str

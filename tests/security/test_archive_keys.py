@@ -1,4 +1,4 @@
-"""Objects of an archive are encrypted, each under its own name, with keys from a file as people save it."""
+"""Tests for archive encryption: each object is bound to its name, and key files tolerate the changes that editors make."""
 
 from __future__ import annotations
 

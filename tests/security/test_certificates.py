@@ -1,4 +1,4 @@
-"""Certificates prove a name and a key, to TLS and to the peer port."""
+"""Tests that certificates authenticate a name and a key, both in TLS and on the peer port."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The text of an invitation survives how people copy it, and shows no secret elsewhere."""
+"""Tests that an invitation survives copying and pasting, and that its secret appears nowhere else."""
 
 from __future__ import annotations
 

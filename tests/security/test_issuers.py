@@ -1,4 +1,4 @@
-"""Tokens of other issuers prove a user of one authority, as long as the decisions of the cluster say so."""
+"""Tests that an external issuer's tokens authenticate users of one authority for as long as the cluster metadata trusts it."""
 
 from __future__ import annotations
 

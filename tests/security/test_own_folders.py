@@ -1,4 +1,4 @@
-"""Data and secrets on the disk of a node: other users of the machine do not read them, and git leaves them out."""
+"""Tests that a node's data and secrets are unreadable to other local users and are ignored by git."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Only what a node of the cluster has sealed is heard, and only once."""
+"""Tests that only packets sealed by a node of the cluster are accepted, and only once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Secrets survive as they were made, whoever saves them, and show themselves to nobody."""
+"""Tests that secrets survive the changes that editors make, and are never displayed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tokens prove a principal of one cluster for a time, and what is forged costs little."""
+"""Tests that a token authenticates a principal to one cluster until it expires, and that forgeries are cheap to reject."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One client session on a bench: what it is told, what it sends, and short ways to answer it."""
+"""A harness for one client session, with helpers to inspect its requests and to respond to them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SETTINGS = Settings(
 
 
 class Bench:
-    """A client session with its time in hand."""
+    """A client session with a manually advanced clock."""
 
     def __init__(self, settings: Settings = SETTINGS, limits: StreamLimits | None = None) -> None:
         self.made = 0

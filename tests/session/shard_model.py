@@ -1,7 +1,7 @@
-"""A shard for models of clients: the real checks of a leader, apply and records, with a list in place of Raft.
+"""A model shard for client tests: real leader checks, apply logic and checkpoints, with a list in place of Raft.
 
-Invariants, checked with each reply: no write runs twice, gets the answer of another one, or is told KEY_REUSED. One that has
-run is not refused for good.
+It checks invariants at each reply: no write executes twice, receives another write's response, or fails with KEY_REUSED, and no
+executed write is permanently rejected.
 """
 
 from __future__ import annotations
@@ -88,7 +88,11 @@ class _Program(TallyProgram):
 
 @dataclass
 class Attempt:
-    """ticket: of its write. answer: takes the reply."""
+    """One attempt to send a write.
+
+    ticket: the ticket of the write.
+    answer: the callback that receives the reply.
+    """
 
     ticket: int
     operation: Operation
@@ -101,9 +105,14 @@ def is_outcome(failure: Failure | None) -> bool:
 
 
 class Shard(TallyLoader):
-    """log: entries that are not committed. refused: what waits until leadership is confirmed. ran: the first reply to each
-    write that the documents took, in that order. shut: gates admit nobody. limited: large payloads take too many steps.
-    compiled: a new leader has heard which code the others have.
+    """A model shard that uses a list in place of Raft.
+
+    log: the uncommitted entries.
+    refused: the rejections that wait until leadership is confirmed.
+    ran: the first reply to each write that the documents accepted, in order.
+    shut: whether gates deny all principals.
+    limited: whether large payloads exceed the step limit.
+    compiled: whether a new leader has learned which code the other replicas have.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""The client's half of the protocol, step by step: what it sends, when, and what it makes of the answers."""
+"""Tests for the client side of the session protocol: what it sends, when, and how it handles responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a client goes that its gateway sends away."""
+"""Tests for which gateway a client selects after a redirect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A slow reply is no dead connection: when the client asks its gateway whether it is there, and when it leaves it."""
+"""Tests for how a client tells a slow reply from a dead connection: when it pings its gateway and when it disconnects."""
 
 from __future__ import annotations
 

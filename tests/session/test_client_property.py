@@ -1,7 +1,8 @@
-"""The real client against a real shard, whatever network, gateways, leaders and operators do meanwhile.
+"""Property tests of the real client against a real shard, under network, gateway and leader faults and operator actions.
 
-Each write is answered once and runs at most once, in order. Its answer is its own, and `applied: no` is true. Its outcome is
-unknown only for a reason. `shard_model` checks the rest. More runs: `python -m tests.session.test_client_property FIRST COUNT`.
+Each write gets one response and executes at most once, in order. The response belongs to that write, `applied: no` is accurate,
+and an outcome is unknown only with cause. `shard_model` checks the rest. For more runs: `python -m
+tests.session.test_client_property FIRST COUNT`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The client's half of watches, step by step: resuming, gaps, resets, credit."""
+"""Tests for the client side of watches: resumption, gaps, resets and flow-control credit."""
 
 from __future__ import annotations
 

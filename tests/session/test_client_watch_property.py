@@ -1,5 +1,7 @@
-"""A viewer behind a bad network and lagging replicas: every step it is shown is a state that the document had, steps only go
-forward, and once the network heals it has the document's present state."""
+"""Property tests of a watch over a faulty network with lagging replicas.
+
+The viewer sees only states that the document had, in order, and reaches the current state once the network heals.
+"""
 
 from __future__ import annotations
 

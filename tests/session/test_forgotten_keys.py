@@ -1,4 +1,4 @@
-"""Idempotency keys that a session table has dropped protect for their time, and never run again in it."""
+"""Tests that idempotency keys evicted from a session table still prevent re-execution for their whole lifetime."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which clients a gateway asks to go on at another one."""
+"""Tests for which clients a gateway asks to move to another gateway."""
 
 from __future__ import annotations
 

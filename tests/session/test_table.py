@@ -1,4 +1,4 @@
-"""The server's half of exactly once, against its rules and against a plain model."""
+"""Tests for the session table, the server side of exactly-once execution, against its rules and a simple model."""
 
 from __future__ import annotations
 

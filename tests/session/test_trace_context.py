@@ -1,4 +1,4 @@
-"""`traceparent` of the W3C Trace Context."""
+"""Tests for the `traceparent` header of W3C Trace Context."""
 
 import pytest
 

@@ -1,9 +1,9 @@
-"""What applying a command costs, and what a change of the code does to it: `python -m tests.shard.benchmark [OTHER_TREE]`.
+"""A benchmark of the cost of applying a command: `python -m tests.shard.benchmark [OTHER_TREE]`.
 
-One shard on a memory engine applies entries to counters, as a leader (with clients that wait) and as a follower. Without
-arguments it prints microseconds of processor time per command. With another checkout of the repository it runs both in turns,
-in a process each, and prints both and the median of their ratios. On a busy machine only the ratio and the number of bytecode
-instructions mean something. `--parts` prints the instructions by folder of the code instead, for 256 messages of one client.
+One shard on an in-memory engine applies entries to counters, as a leader (with waiting clients) and as a follower. Without
+arguments, it prints the CPU microseconds per command. Given another checkout, it runs the two alternately in separate
+processes, and prints both results and the median ratio. On a busy machine, only the ratio and the bytecode instruction count
+are meaningful. `--parts` instead prints the instruction count per package, for 256 messages from one client.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ CODE_HASH = bundle_hash(CODE)
 
 
 class Shard:
-    """A shard without Raft. One client sends to each document, with a session."""
+    """A shard without Raft, in which each document receives messages from one client with a session."""
 
     def __init__(self, marker: PageMarker) -> None:
         engine, shard = MemoryEngine(), ShardId(1)

@@ -1,5 +1,7 @@
-"""The parts of one shard on a memory engine, without Raft, for tests of what a committed entry does to documents, records and
-viewers."""
+"""The components of one shard on an in-memory engine, without Raft.
+
+Tests use them to check the effect of committed entries on documents, checkpoints and viewers.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +51,7 @@ TALLY = bundle_hash(BUNDLE)
 
 
 class Identity(TypedDict, total=False):
-    """Sender, session and code of a command. By default alice sends it without a session."""
+    """The sender, session and code of a command. By default, alice sends it without a session."""
 
     principal: str
     session: bytes
@@ -59,7 +61,10 @@ class Identity(TypedDict, total=False):
 
 
 class Parts:
-    """One shard's documents. engine: that of earlier parts, to test a restart."""
+    """The components that hold one shard's documents.
+
+    engine: the engine of an earlier instance, to test a restart.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""How far a log may be cut."""
+"""Tests for how far a log may be truncated."""
 
 from __future__ import annotations
 

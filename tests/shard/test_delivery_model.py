@@ -1,8 +1,9 @@
-"""Each item that a document sends runs once, and its sender hears the truth: in a model with everything that can go wrong.
+"""Model-based tests that each message between documents executes once and that its sender learns the true outcome.
 
-One document sends another one items. What both remember and decide is the product's code. Their shards' logs, leaders and the
-network are a model: messages are lost, late and repeated, leaders that were replaced go on, documents are deleted and created
-again, and the sender's history is cut. With any rule left out, some item runs twice, or its sender hears something wrong.
+One document sends items to another. Both use the product's state and logic, while their shards' logs, the leaders and the
+network are modeled: messages are lost, delayed and duplicated, deposed leaders keep running, documents are deleted and
+recreated, and the sender's history is truncated. If any rule is disabled, some item executes twice or its sender gets a wrong
+outcome.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Which replicas are right when they differ, and where they differ first: pure functions over chains, records and states."""
+"""Tests for the pure functions that determine which diverged replicas are correct and where they first differ."""
 
 from __future__ import annotations
 

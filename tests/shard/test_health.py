@@ -1,4 +1,4 @@
-"""What is wrong with a replica, what it may still do, and what ends it."""
+"""Tests for replica health: the fault conditions, the operations that each still allows, and how each is cleared."""
 
 from __future__ import annotations
 

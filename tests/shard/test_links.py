@@ -1,4 +1,4 @@
-"""What the two sides of links keep in memory. How links work in a cluster is in tests/core/clients/test_links.py."""
+"""Tests for the in-memory state on both sides of a link. tests/core/clients/test_links.py covers whole clusters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Replicas and nodes of one shard, as one of its replicas knows them."""
+"""Tests for a replica's view of its shard's members and their nodes."""
 
 from __future__ import annotations
 

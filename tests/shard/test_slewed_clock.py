@@ -1,4 +1,4 @@
-"""The time of a shard never goes back and never stands still, whatever happens to wall clocks."""
+"""Tests that shard time never goes backward or stops, whatever the wall clocks do."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys on shards, and the first map."""
+"""Tests for the mapping of keys to shards, and for the initial shard map."""
 
 from __future__ import annotations
 

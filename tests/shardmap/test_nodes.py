@@ -1,4 +1,4 @@
-"""The registry of nodes: who may join under which name, and what a removal is."""
+"""Tests for the node registry: which nodes may join under which names, and the effect of removal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a shard is split, the plan for it, and the map afterwards."""
+"""Tests for shard splits: the split point, the plan, and the resulting shard map."""
 
 from __future__ import annotations
 

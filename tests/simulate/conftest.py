@@ -1,4 +1,4 @@
-"""Sources as modules, which tests import as authors import their files."""
+"""A fixture that turns source code into modules, which tests import as authors import their files."""
 
 from __future__ import annotations
 

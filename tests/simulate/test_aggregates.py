@@ -1,4 +1,4 @@
-"""Aggregates over all documents of a space, in a cluster of one node: what counts, who may ask, and what new code changes."""
+"""Tests for aggregates in a single-node cluster: which documents count, who may query, and the effect of new code."""
 
 from __future__ import annotations
 

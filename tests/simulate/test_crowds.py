@@ -1,4 +1,4 @@
-"""A document tells very many others something: how much may be on its way, and what happens when there is no more room."""
+"""Tests for a document that sends to very many others: the limit on messages in flight, and behavior at that limit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Events: viewers get each at most once, only while they watch, and only if the command succeeded."""
+"""Tests that viewers get each event at most once, only while they watch, and only if the command succeeded."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A gate or policy that fails admits nobody, and its author finds the line, whatever asked it."""
+"""Tests that a failing gate or policy denies access and reports the author's line, whichever operation evaluated it."""
 
 from __future__ import annotations
 

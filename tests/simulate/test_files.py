@@ -1,4 +1,4 @@
-"""Large files in tests of authors: they are sent, seen and gone as in a cluster."""
+"""Tests that large files in the simulator for authors are uploaded, read and deleted as in a cluster."""
 
 from __future__ import annotations
 

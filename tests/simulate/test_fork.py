@@ -1,4 +1,7 @@
-"""Forks: a past state becomes a new document. The past as one principal saw it contains nothing that was hidden from them."""
+"""Tests for forks, which create a document from a past state.
+
+A fork made as a principal contains nothing that was hidden from that principal.
+"""
 
 from __future__ import annotations
 

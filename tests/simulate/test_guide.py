@@ -1,4 +1,4 @@
-"""The tests in the authors' guide pass."""
+"""Tests that the sample tests in the authoring guide pass."""
 
 from __future__ import annotations
 

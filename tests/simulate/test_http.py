@@ -1,4 +1,4 @@
-"""The history of a document that gets HTTP requests: replay, causes, audits, restarts and new code."""
+"""Tests for the history of a document that handles HTTP requests: replay, causes, audits, restarts and upgrades."""
 
 from __future__ import annotations
 

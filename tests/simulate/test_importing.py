@@ -1,4 +1,4 @@
-"""Tests import the classes that run, also from a file with helpers and several document classes."""
+"""Tests that authors' tests import the classes that actually run, even from a file with helpers and several documents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot testkit` answers tests that are not in Python."""
+"""Tests for `moot testkit`, the simulator backend for tests written in other languages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ways in which hidden values once reached a caller, each in a class that has no other way out."""
+"""Regression tests for leaks of hidden values. Each uses a class that has no other way to expose the value."""
 
 from __future__ import annotations
 

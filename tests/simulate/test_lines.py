@@ -1,4 +1,4 @@
-"""Breakpoints, coverage and tracebacks use the author's lines, although the code that runs has more statements.
+"""Tests that breakpoints, coverage and tracebacks use the author's lines, although instrumentation adds statements.
 
 The comments in the document below say which lines of its handlers run. Every tool must agree.
 """

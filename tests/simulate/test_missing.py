@@ -1,4 +1,4 @@
-"""Documents that are created by their first use: once, by the first visitor, and only if constructor and gate allow it."""
+"""Tests that a document is created on first use exactly once, by the first visitor, if its constructor and gate allow it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What passes between documents that are apart (cluster/simulate/partition.py). Whole simulations are in test_together.py."""
+"""Tests for partitions between simulated documents (cluster/simulate/partition.py).
+
+test_together.py covers whole simulations.
+"""
 
 from __future__ import annotations
 

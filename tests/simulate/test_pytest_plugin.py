@@ -1,4 +1,4 @@
-"""The pytest plugin, tested in separate runs of pytest, as an author has them."""
+"""Tests for the pytest plugin, each in a separate pytest run as an author would start it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Repairs by an operator: each is one command in the log, reaches viewers and is replayed. A refused one leaves no trace."""
+"""Tests for operator repairs: each is one logged command that reaches viewers and replays; a rejected one has no effect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""JSON and forms as other programs send them: with more than the receiver needs, nested, and with files."""
+"""Tests for JSON and form bodies as other programs send them: with extra fields, nested values and files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What another document answers reaches `then`, and the flow that waits for it."""
+"""Tests that another document's result reaches the `then` handler or the flow that awaits it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What documents send each other, as authors see it: it runs once, and the sender hears what came of it."""
+"""Tests for messages between documents as authors see them: each executes once, and the sender receives the outcome."""
 
 from __future__ import annotations
 

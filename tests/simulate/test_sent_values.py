@@ -1,4 +1,4 @@
-"""Clients spell values as their languages do; the log has one spelling."""
+"""Tests that values are logged in canonical form, however a client's language formats them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Simulated documents give the same answers, refusals, views and patches as a cluster. Only the test moves time."""
+"""Tests that simulated documents give the same results, refusals, views and patches as a cluster.
+
+Only the test advances time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An export must not outlive the link that received it, or reach people through code that is newer than its own."""
+"""Tests that an export never outlives the link that received it, and is never exposed through newer code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Documents that know of each other, in the simulation that authors have."""
+"""Tests for interacting documents in the simulator for authors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""New versions of a class in a simulation: refused or accepted as in a cluster, while screens stay open."""
+"""Tests for new class versions in a simulation: they are accepted or rejected as in a cluster, while screens stay open."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`assert_hidden` finds a secret on every channel, names its field and handler, and refuses a scenario that shows nothing."""
+"""Tests that `assert_hidden` detects a leak on every channel, names its field and handler, and rejects vacuous scenarios."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The calls in docs/grpc.md run as printed, in order, and print what the page shows."""
+"""Tests that the calls in docs/grpc.md run as printed, in order, and produce the output shown."""
 
 from __future__ import annotations
 

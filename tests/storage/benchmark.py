@@ -1,6 +1,6 @@
-"""Prints what the durable engine costs: `python -m tests.storage.benchmark [directory]`. A few seconds; not a test.
+"""A benchmark of the durable storage engine, which takes a few seconds: `python -m tests.storage.benchmark [directory]`.
 
-Figures are medians, because a shared disk's syncs vary by a factor of ten; the slowest twentieth is printed beside them.
+It reports medians, because sync times on a shared disk vary tenfold, along with the 95th percentile.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One fixture, `engine`: every test that takes it runs against each engine."""
+"""The `engine` fixture, which runs a test against each storage engine."""
 
 from __future__ import annotations
 

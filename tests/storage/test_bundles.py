@@ -1,4 +1,4 @@
-"""BundleStore: a name is the hash of what it names, on the way in and on the way out."""
+"""Tests for BundleStore, which verifies each bundle's content hash on both write and read."""
 
 from __future__ import annotations
 

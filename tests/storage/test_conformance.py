@@ -1,4 +1,4 @@
-"""What every engine owes its users (cluster/storage/engine.py), checked alike on all of them."""
+"""Conformance tests that check every storage engine against the contract in cluster/storage/engine.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""RocksEngine and MemoryEngine against one dict, through writes, scans, reopenings and full disks."""
+"""Model-based tests of RocksEngine and MemoryEngine against a dict, across writes, scans, reopens and full disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The search for orphaned parts of large files takes many turns, and must find nothing else."""
+"""Tests that the incremental scan for orphaned chunks of large files finds only orphans."""
 
 from __future__ import annotations
 

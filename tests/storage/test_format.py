@@ -1,4 +1,4 @@
-"""Layout version and node identity: refused before anything is touched, counted before anything is used."""
+"""Tests for the stored layout version and node identity: they are validated before any write and updated before any use."""
 
 from __future__ import annotations
 

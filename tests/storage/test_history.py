@@ -1,4 +1,4 @@
-"""HistoryStore: consecutive commands of a document, by epoch and index; gaps are told, never stepped over."""
+"""Tests for HistoryStore, which stores a document's consecutive commands by epoch and index, and reports gaps."""
 
 from __future__ import annotations
 

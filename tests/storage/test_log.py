@@ -1,4 +1,4 @@
-"""ShardLog: what Raft asked to persist is what it reads back, and nothing else ever is."""
+"""Tests that ShardLog reads back exactly what Raft persisted."""
 
 from __future__ import annotations
 

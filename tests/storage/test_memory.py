@@ -1,4 +1,4 @@
-"""MemoryEngine's crash model: everything synced survives, and a prefix of the rest that the test picks."""
+"""Tests for MemoryEngine's crash model: all synced writes survive, plus a prefix of the rest that the test chooses."""
 
 from __future__ import annotations
 

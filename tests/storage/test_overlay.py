@@ -1,4 +1,4 @@
-"""Content with changes over it reads like content that has them."""
+"""Tests that reads through an overlay match reads of the content with the overlay's changes applied."""
 
 from __future__ import annotations
 

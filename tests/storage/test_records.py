@@ -1,4 +1,4 @@
-"""RecordStore: one value per document and generation, in key order, whole or not at all."""
+"""Tests for RecordStore, which atomically stores one value per document and generation, in key order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the engine writes to its reserve is a log like those that RocksDB writes."""
+"""Tests that the log that the engine writes to its disk reserve has RocksDB's format."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What only a real disk can do to an engine: fill up, stall, fail to sync, rot, and be left behind by a killed process."""
+"""Tests for RocksEngine under real disk faults: a full disk, stalls, failed syncs, corruption, and a killed process."""
 
 from __future__ import annotations
 

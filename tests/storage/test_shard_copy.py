@@ -1,4 +1,4 @@
-"""A shard's keys are copied to another id with new checksums, which must not hide damage."""
+"""Tests that copying a shard's keys to another ID recomputes checksums without masking corruption."""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""A damaged write-ahead log is never opened as a shorter one (trap 10: a bad record in the middle is not a torn tail). But a
-power cut may take any part of what was never synced, and that is no damage."""
+"""Tests that a corrupt write-ahead log is never opened as a shorter one.
+
+A bad record in the middle is not a torn tail (trap 10). However, a power loss may drop any part of the unsynced data, which is
+not corruption.
+"""
 
 from __future__ import annotations
 

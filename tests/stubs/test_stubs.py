@@ -1,4 +1,4 @@
-"""Generated typed clients pass the type checkers of their languages, and work with a cluster."""
+"""Tests that generated typed clients pass their languages' type checkers and work against a cluster."""
 
 from __future__ import annotations
 

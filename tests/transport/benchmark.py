@@ -1,8 +1,8 @@
-"""Measure frames between two processes on loopback under uvloop: `python -m tests.transport.benchmark`.
+"""A benchmark of frames between two processes on loopback under uvloop: `python -m tests.transport.benchmark`.
 
-Prints, for the TCP transport and for a bidirectional gRPC stream with raw bytes, the round trip of one 200 B frame in flight
-and the rate of pipelined 10 KB frames, with the CPU time that both processes spent per frame. The gRPC side is the least that
-a transport could be (no handshake, no lanes, no reconnect), which makes its numbers a bound from below on its cost.
+For the TCP transport and for a bidirectional gRPC stream of raw bytes, it prints the round-trip time of one 200 B frame, the
+throughput of pipelined 10 KB frames, and the CPU time of both processes per frame. The gRPC variant is minimal (no handshake,
+connection classes or reconnects), so its results are a lower bound on the cost of a gRPC transport.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ METHOD: Final = "/moot.benchmark/Frames"
 
 
 class Node:
-    """One end over TCP. The echo end returns small frames and acknowledges the last large one."""
+    """One endpoint of the TCP benchmark. The echo endpoint returns small frames and acknowledges the last large one."""
 
     def __init__(self, name: str, echo: bool) -> None:
         self.echo = echo

@@ -1,4 +1,4 @@
-"""Every asynchronous test of this folder runs on both event loops that a node may use, over real sockets on 127.0.0.1."""
+"""Fixtures that run each asynchronous test here on both event loops that a node may use, over sockets on 127.0.0.1."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the tests of the peer transport share: a node that writes down what it is told, and waits without polling."""
+"""Helpers for the peer transport tests: a node that records its events and can wait for them without polling."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CLUSTER = "cluster-one"
 
 
 class Recorder:
-    """PeerEvents that keep everything; `until` returns as soon as a condition on it holds."""
+    """A PeerEvents implementation that records every event. `until` returns as soon as a condition holds."""
 
     def __init__(self) -> None:
         self.frames: list[tuple[NodeId, Lane, bytes]] = []
@@ -66,7 +66,7 @@ class Recorder:
 
 
 class Peer:
-    """A transport with its recorder."""
+    """A peer transport together with its event recorder."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""A secure cluster for the tests of this folder: its authority, keys, and what nodes prove with them."""
+"""The certificate authority, keys and node credentials of a secure cluster, for the transport tests."""
 
 from __future__ import annotations
 

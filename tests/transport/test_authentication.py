@@ -1,4 +1,4 @@
-"""Nodes of a secure cluster hear each other and nobody else. Everybody else here is an attacker, or an operator's mistake."""
+"""Tests that nodes of a secure cluster accept only each other, and reject attackers and misconfigured nodes."""
 
 from __future__ import annotations
 

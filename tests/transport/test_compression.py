@@ -1,4 +1,4 @@
-"""Large frames between nodes are compressed, for peers that understand it."""
+"""Tests that large frames between nodes are compressed if the peer supports it."""
 
 from __future__ import annotations
 

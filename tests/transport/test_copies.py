@@ -1,4 +1,4 @@
-"""Peers tell apart two processes with copies of one data directory, and keep the one that began first."""
+"""Tests that peers distinguish two processes with copies of one data directory, and keep the one that started first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Links that are held back on purpose: everything arrives later, in order, and the other direction is not concerned."""
+"""Tests for injected link delays: all frames arrive late but in order, and the reverse direction is unaffected."""
 
 from __future__ import annotations
 

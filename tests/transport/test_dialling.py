@@ -1,4 +1,4 @@
-"""Hosts with several addresses, some of which do not answer."""
+"""Tests for dialing hosts that have several addresses, some of which do not respond."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Gossip cores on real sockets of 127.0.0.1. Times are short, bounds wide; those of the protocol are tested virtually."""
+"""Tests for gossip cores on real sockets on 127.0.0.1.
+
+Intervals are short and bounds are loose; the protocol's own bounds are tested in virtual time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Introductions over real sockets: a question of who is no peer yet, and everything that is none."""
+"""Tests for introductions (requests from nodes that are not yet peers) over real sockets, including malformed ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A server that stops in the turn in which it accepted a connection."""
+"""Tests for a server that stops in the event-loop iteration in which it accepted a connection."""
 
 from __future__ import annotations
 

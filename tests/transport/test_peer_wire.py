@@ -1,4 +1,4 @@
-"""Framing and the opening handshake, byte by byte."""
+"""Tests for the peer protocol's framing and opening handshake, at the byte level."""
 
 from __future__ import annotations
 

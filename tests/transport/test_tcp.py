@@ -1,4 +1,4 @@
-"""The TCP peer transport between real sockets, as the node sees it."""
+"""Tests for the TCP peer transport over real sockets, from the node's point of view."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TLS on bytes that are moved by hand."""
+"""Tests for the TLS layer, with the test moving the bytes between both ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Projects in TypeScript for tests, with the locked packages of npm, and with the library as it is here."""
+"""Helpers that create TypeScript projects with the locked npm packages and this repository's library."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is wrong with a document in TypeScript is told with a line of the author's file."""
+"""Tests for building TypeScript documents: errors are reported with a line of the author's file."""
 
 from __future__ import annotations
 

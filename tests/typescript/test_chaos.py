@@ -1,4 +1,4 @@
-"""Documents in Python and in TypeScript link to each other, and send each other messages, while things fail."""
+"""Tests for links and messages between Python and TypeScript documents under faults."""
 
 from __future__ import annotations
 

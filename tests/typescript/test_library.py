@@ -1,4 +1,4 @@
-"""The library of documents in TypeScript: its types find mistakes, and its programs do what they promise."""
+"""Tests for the TypeScript document library: its types catch mistakes, and its programs behave as documented."""
 
 from __future__ import annotations
 

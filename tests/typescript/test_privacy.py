@@ -1,4 +1,4 @@
-"""Hidden values make no difference to a viewer of a document in TypeScript. See chaos/privacy/."""
+"""Tests that hidden values never affect a viewer of a TypeScript document. See chaos/privacy/."""
 
 from __future__ import annotations
 

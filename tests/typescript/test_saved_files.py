@@ -1,4 +1,4 @@
-"""Projects in TypeScript as editors, backups and other systems leave them."""
+"""Tests for TypeScript projects whose files were modified by editors, backups and other operating systems."""
 
 from __future__ import annotations
 

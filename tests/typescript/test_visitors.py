@@ -1,4 +1,4 @@
-"""Visitors of `moot-client/test` send what pages send, and tell what pages only miss."""
+"""Tests that the visitors of `moot-client/test` send the same requests as pages, and report failures that pages do not."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The earlier releases, for tests that run their code."""
+"""Fixtures that provide the earlier releases to tests that run their code."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Every encoding that crosses a wire between nodes or reaches a disk, how it is written and read, and what may be different in
-an earlier release.
+"""The registry of every wire and disk encoding: how it is written and read, and how earlier releases may differ.
 
-Somebody who changes a format finds the tables to edit here: `ADDED` for what old releases ignore, `RENAMED` for names in the
-code. Everything else needs a new version of the format. docs/internals/formats.md says how.
+When you change a format, edit the tables here: `ADDED` for fields that old releases ignore, and `RENAMED` for names in the
+code. Any other change needs a new format version; see docs/internals/formats.md.
 """
 
 from __future__ import annotations
@@ -344,8 +343,10 @@ def at(place: str) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Family:
-    """Formats that share a version. version: the constant that is written. oldest: the constant of the oldest that is read, or
-    that version itself.
+    """A group of formats that share a version.
+
+    version: the constant for the version that is written.
+    oldest: the constant for the oldest version that is read, or that version itself.
     """
 
     name: str
@@ -377,9 +378,12 @@ FAMILIES = (PEER, GOSSIP, LOG, STORE, RECORD, BUNDLE, SECRETS, SEALING, CONTEXT,
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """One encoding. kind: the type that is encoded. content: the union whose members fill its samples, where that is not
-    `kind`. prefix: bytes before the part that is MessagePack or JSON. given: the values of the samples, where they cannot be
-    made from a type.
+    """One wire or disk encoding.
+
+    kind: the encoded type.
+    content: the union whose members fill its samples, if that is not `kind`.
+    prefix: the bytes before the MessagePack or JSON part.
+    given: the sample values, if they cannot be generated from a type.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Records what a release writes, for all later releases to read.
+"""A script that records the data that a release writes, so that tests can check that later releases read it.
 
     python -m tests.upgrade.record          once, with the commit that is released
 

@@ -1,10 +1,10 @@
-"""The code of earlier releases, so that tests can run their nodes beside today's.
+"""The packed code of earlier releases, which lets tests run old nodes alongside current ones.
 
     python -m tests.upgrade.release COMMIT [VERSION]     once, with the commit that is released
 
-That packs `cluster/` of the commit, without what no test needs, into `releases/VERSION-COMMIT.tar.bz2`. The file is committed,
-because a checkout may be shallow, and an unpacked source distribution has no history at all. VERSION is for a commit that calls
-itself something else: the code of 0.2.0 says that it is 0.1.0, and that of 0.3.0 that it is 0.3.0.dev0.
+This packs the commit's `cluster/`, without files that no test needs, into `releases/VERSION-COMMIT.tar.bz2`. The file is
+committed, because a checkout may be shallow and a source distribution has no history. VERSION overrides the version in the
+commit: the code of 0.2.0 reports 0.1.0, and that of 0.3.0 reports 0.3.0.dev0.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Extracts the strings that are part of replayed outcomes from the source code.
+"""A tool that extracts from the source code the strings that are part of replayed outcomes.
 
 A command's answer and writes are hashed into its document's digest chain. If a string in them changes, replicas on different
 releases diverge, and stored histories no longer replay. `replayed_strings.txt` pins these strings. After adding a new one, run

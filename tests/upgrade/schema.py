@@ -1,7 +1,6 @@
-"""What can be said of an encoded type without an example of it: its description as text, and values that fill all its fields.
+"""Generators of a textual description of an encoded type, and of sample values that fill all its fields.
 
-Both come from the annotations, through `msgspec.inspect`. So a field that somebody adds is described, and has a value, without
-anybody thinking of it.
+Both are derived from the annotations through `msgspec.inspect`, so a new field is covered automatically.
 """
 
 from __future__ import annotations
@@ -31,9 +30,10 @@ def nothing_hidden(name: str) -> bool:
 
 
 class Descriptions:
-    """Descriptions of types, by name.
+    """The textual descriptions of types, by name.
 
-    renamed: names that differ from today's: `Type`, or `Type.field` to the other name of the field. hidden: what is left out.
+    renamed: maps `Type` or `Type.field` to its other name, where that differs from the current one.
+    hidden: the parts to omit.
     """
 
     def __init__(self, renamed: Mapping[str, str], hidden: Hidden = nothing_hidden) -> None:
@@ -115,10 +115,11 @@ def _bounds(kind: Any) -> str:
 
 
 class Values:
-    """Makes values for every kind of type. Together they have each member of each union and enumeration.
+    """A generator of sample values that together cover each member of every union and enumeration.
 
-    No two numbers are equal, so that fields in another order are noticed. made: for a class, fields whose values its decoder
-    checks, computed from a number.
+    All numbers are distinct, so that reordered fields are detected.
+
+    made: for a class, the fields whose values its decoder validates, computed from a number.
     """
 
     def __init__(self, made: Mapping[str, Callable[[int], Mapping[str, Any]]]) -> None:

@@ -1,5 +1,6 @@
-"""Nodes change to another release of the engine for WebAssembly one by one, and back, while clients use such documents and
-create new ones. docs/internals/engine.md says when to run this.
+"""Tests for a rolling upgrade and rollback of the WebAssembly engine while clients use and create such documents.
+
+docs/internals/engine.md explains when to run them.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Today's code reads what every released version wrote, and writes what it can read.
+"""Tests that the current code reads the data of every release, and can read what it writes.
 
-If a test here fails, a format has changed that other releases use. docs/internals/formats.md says what to do.
+A failure here means that a format used by other releases has changed. See docs/internals/formats.md.
 """
 
 from __future__ import annotations

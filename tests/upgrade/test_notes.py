@@ -1,4 +1,4 @@
-"""A node goes back to an earlier release, which does not know the notes that today's code has left in its store."""
+"""Tests for downgrading a node to a release that does not know the notes that the current code has written to its store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Admin calls are relayed between a node of an earlier release and a current one, in both directions."""
+"""Tests for relaying admin calls in both directions between a node of an earlier release and a current one."""
 
 from __future__ import annotations
 

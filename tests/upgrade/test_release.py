@@ -1,4 +1,4 @@
-"""The packed releases and their samples are genuine: nobody edited them, or recorded them again with later code."""
+"""Tests that the packed releases and their samples were neither edited nor recorded again with later code."""
 
 from __future__ import annotations
 

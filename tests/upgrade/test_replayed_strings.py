@@ -1,4 +1,4 @@
-"""Strings that are part of replayed outcomes never change, and clients get the unclear ones reworded."""
+"""Tests that strings in replayed outcomes never change, and that unclear ones are reworded for clients."""
 
 import ast
 import re

@@ -1,4 +1,4 @@
-"""A cluster of an earlier release is upgraded node by node while clients use it, and goes back in the same way."""
+"""Tests for a rolling upgrade from an earlier release, and a rolling downgrade, while clients use the cluster."""
 
 from __future__ import annotations
 

@@ -1,11 +1,12 @@
-"""How calls of modules ended when they were recorded: answer, trap or limit, and fuel. A release of the engine that ends them
-otherwise would make replicas differ, and old commands run again to another result.
+"""Recorded outcomes of WebAssembly calls: the result, trap or limit, and the fuel used.
 
-    python -m tests.wasm.recorded               names what the installed release does otherwise; exit code 1 if anything
-    python -m tests.wasm.recorded --record      writes samples/calls.json anew: only to add calls
+An engine release with different outcomes would make replicas diverge and change the results of replayed commands.
 
-The modules of documents are those of release 0.2, and a program in JavaScript. The others are made of single instructions,
-with operands at the edges of their types. docs/internals/engine.md says when to run this.
+    python -m tests.wasm.recorded               lists the calls that differ on the installed release; exits with 1 if any do
+    python -m tests.wasm.recorded --record      rewrites samples/calls.json; use it only to add calls
+
+The document modules are those of release 0.2, plus a JavaScript program. The other modules consist of single instructions with
+boundary values as operands. docs/internals/engine.md explains when to run this.
 """
 
 from __future__ import annotations

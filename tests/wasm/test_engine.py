@@ -1,4 +1,4 @@
-"""A module gets its request and a fresh memory, and nothing else. Whatever it does ends its own call."""
+"""Tests for the WebAssembly sandbox: a module gets only its request and fresh memory, and a failure ends only its own call."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs in JavaScript: nobody can tell whether an instance was kept, and a call leaves nothing to the next one."""
+"""Tests that reusing a JavaScript program's instance is unobservable, and that no state carries over between calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nobody can tell whether an instance was kept: a call ends as in a fresh one, in answer and in fuel."""
+"""Tests that a call in a reused WebAssembly instance has the same result and fuel as in a fresh one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The engine ends calls as it did when they were recorded. If another release does not, see docs/internals/engine.md."""
+"""Tests that the engine reproduces the recorded outcomes of calls. If a new release does not, see docs/internals/engine.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Only modules whose calls change nothing but memory and numbers may keep an instance."""
+"""Tests that instances are reused only for modules whose calls change nothing but memory and numeric globals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Opens a page in a headless Chromium, and controls it through the DevTools protocol."""
+"""Helpers that open a page in headless Chromium and control it through the DevTools protocol."""
 
 from __future__ import annotations
 
@@ -61,11 +61,15 @@ _CLOCK = """{
 
 
 class Refused(Exception):
-    """The browser did not carry out a command."""
+    """An error raised when the browser rejects a DevTools command."""
 
 
 class Tab:
-    """One page. port: that of the browser. complaints: uncaught errors of its scripts."""
+    """One browser tab.
+
+    port: the browser's DevTools port.
+    complaints: the uncaught errors of the page's scripts.
+    """
 
     def __init__(self, port: int, socket: ClientConnection) -> None:
         self._port = port

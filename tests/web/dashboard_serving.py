@@ -1,4 +1,4 @@
-"""A dashboard in the event loop of a test."""
+"""A helper that runs a dashboard in the test's event loop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A provider of logins on this machine that speaks OpenID Connect as Auth0 does. Whoever is sent there is known already."""
+"""A fake local OpenID Connect provider that behaves like Auth0. It treats every user as already logged in."""
 
 from __future__ import annotations
 
@@ -20,12 +20,16 @@ CLIENT = "kanban-web"
 
 
 class LoginProvider:
-    """callbacks: addresses to which it sends people back; their sites may ask for tokens. life_s: of a token. renews:
-    whether its tokens come with what renews them.
+    """A fake OpenID Connect provider.
 
-    codes: those that were given and not used yet, each with the challenge of its verifier. tokens: how often it gave some.
-    prompts: what pages have told it to ask, one for each visit. gives_up: whether they come back without a login. now_s: if it
-    is set, its clock stands there.
+    callbacks: the allowed redirect URIs; their origins may request tokens.
+    life_s: the lifetime of a token.
+    renews: whether it issues refresh tokens.
+    codes: the unused authorization codes, each with its PKCE challenge.
+    tokens: how many times it has issued tokens.
+    prompts: the `prompt` parameter of each visit.
+    gives_up: whether users return without logging in.
+    now_s: a fixed time for its clock, if set.
     """
 
     def __init__(self) -> None:

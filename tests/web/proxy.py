@@ -1,4 +1,4 @@
-"""A proxy between a browser and a node: it adds headers to each request, and may have files of its own."""
+"""A test proxy between a browser and a node, which adds headers to each request and can serve its own files."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ TIMEOUT_S = 60.0
 
 @dataclass
 class Answered:
-    """One HTTP answer."""
+    """One HTTP response."""
 
     status: int
     headers: dict[str, str]
@@ -41,7 +41,7 @@ class Answered:
 
 @dataclass
 class Server:
-    """A running server, by its port."""
+    """A running server, identified by its port."""
 
     port: int
 
@@ -78,7 +78,10 @@ class Server:
 
 @dataclass
 class Page(Server):
-    """A running development server. told: the messages for the terminal."""
+    """A running development server.
+
+    told: the messages that it printed for the terminal.
+    """
 
     node: DevelopmentNode
     told: list[dict[str, Any]] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""`moot dashboard`: what its server answers, and to whom."""
+"""Tests for the server of `moot dashboard`: its responses and access control."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `moot dashboard` changes: commands of `moot`, which it shows."""
+"""Tests for the actions of `moot dashboard`, each of which is a `moot` command that the page displays."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of `moot dashboard` in a browser, with a real cluster."""
+"""Tests for the page of `moot dashboard` in a browser, with a real cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The node of `moot dev`: where it keeps the documents of each class of a file that somebody edits."""
+"""Tests for where the node of `moot dev` keeps the documents of each class while the source file is edited."""
 
 from __future__ import annotations
 

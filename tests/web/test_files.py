@@ -1,4 +1,4 @@
-"""`moot dev` takes and shows files of more than 256 KiB, as a cluster does."""
+"""Tests that `moot dev` accepts and serves files larger than 256 KiB, as a cluster does."""
 
 from __future__ import annotations
 

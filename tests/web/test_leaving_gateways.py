@@ -1,4 +1,4 @@
-"""A page goes on when its node stops or dies: three gateways of one node in memory, and one page in a browser."""
+"""Tests that a browser page fails over when its node stops or crashes. They use three gateways of one in-memory node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pages that follow documents, in a browser: the example of docs/authoring/browser.md, as a newcomer types it."""
+"""Tests for live pages in a browser, using the example in docs/authoring/browser.md as a newcomer would type it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A page that loses its connection for a moment was never away for the others; one that is left is gone at once."""
+"""Tests that other viewers do not notice a page's brief disconnection, but see a closed page leave immediately."""
 
 from __future__ import annotations
 

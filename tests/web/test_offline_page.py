@@ -1,4 +1,4 @@
-"""What a page keeps in the browser, and for whom. Its cluster is a class in the page, which says what a test wants."""
+"""Tests for what a page stores in the browser, and for which user. A scripted class in the page fakes the cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One page with `connect()`, and no other word about who looks at it, works in every place where pages are served."""
+"""Tests that a page that calls `connect()` without credentials works in every environment that serves pages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of `moot dev` in a browser: its forms and the views that follow."""
+"""Tests for the page of `moot dev` in a browser: its forms and live views."""
 
 from __future__ import annotations
 

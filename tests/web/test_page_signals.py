@@ -1,4 +1,4 @@
-"""A page hears at once that its browser has no network, and that its document has new code."""
+"""Tests that a page is notified immediately when its browser goes offline and when its document gets new code."""
 
 from __future__ import annotations
 

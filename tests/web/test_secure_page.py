@@ -1,4 +1,4 @@
-"""Pages of an application with its own logins use a secure cluster: over TLS, with tokens that the application gives them."""
+"""Tests for pages that use a secure cluster over TLS, with tokens from an application that has its own logins."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The HTTP server of `moot dev`: the calls of the page, and protection against other sites."""
+"""Tests for the HTTP server of `moot dev`: the page's API calls and cross-site protection."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot dev` runs the functions of the project, and loads them anew when they are saved."""
+"""Tests that `moot dev` runs the project's worker functions and reloads them when they are saved."""
 
 from __future__ import annotations
 

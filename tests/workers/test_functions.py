@@ -1,4 +1,4 @@
-"""`@worker`: which functions it takes, and which requests they do."""
+"""Tests for `@worker`: which functions it accepts, and which requests each one handles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The functions of a project are found wherever its files are, or the file that is wrong is named."""
+"""Tests that a project's worker functions are found in any file layout, and that a file that fails to load is named."""
 
 from __future__ import annotations
 

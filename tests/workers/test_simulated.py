@@ -1,4 +1,4 @@
-"""Functions that answer a simulated document: what they return, how often they are tried, and what is undone."""
+"""Tests for worker functions that answer a simulated document: results, retries and undo."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An answer that a flow has accepted and then dropped goes back to `undo`, with its value."""
+"""Tests that an answer that a flow accepted and then dropped is passed to `undo`, with its value."""
 
 from dataclasses import dataclass
 from datetime import timedelta

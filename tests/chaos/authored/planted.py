@@ -1,4 +1,4 @@
-"""The chaos tests that tell the documents of `planted_documents` from their corrected twins."""
+"""Chaos tests that distinguish the buggy documents in `planted_documents` from their corrected versions."""
 
 from cluster.chaos import Actor, Chaos, Run, eventually, invariant, rule, shown
 from tests.chaos.authored import planted_documents as documents
@@ -17,7 +17,7 @@ class Players(Chaos[documents.Deck]):
 
 
 class ChattyPlayers(Players, Chaos[documents.ChattyDeck]):
-    """A view tells everybody the last card drawn."""
+    """A chaos test for a document whose view reveals the last card drawn to all viewers."""
 
 
 class Watchers(Chaos[documents.Watched]):
@@ -37,7 +37,7 @@ class Watchers(Chaos[documents.Watched]):
 
 
 class PeopleWatching(Watchers, Chaos[documents.WatchedByPeople]):
-    """`on.disconnect` removes the person, not the connection."""
+    """A chaos test for a document whose `on.disconnect` removes the user instead of the connection."""
 
 
 class Writers(Chaos[documents.Notes]):
@@ -55,7 +55,7 @@ class Writers(Chaos[documents.Notes]):
 
 
 class ForgottenWriters(Writers):
-    """A field was renamed without `was=`."""
+    """A chaos test for a document in which a field was renamed without `was=`."""
 
     later = (documents.ForgottenNotes,)
 
@@ -72,7 +72,7 @@ class Listeners(Chaos[documents.Metronome]):
 
 
 class CountingListeners(Listeners, Chaos[documents.CountingMetronome]):
-    """A clock counts its beats, and misses some while nobody leads."""
+    """A chaos test for a metronome that counts its beats, and misses some while its shard has no leader."""
 
 
 class Bidders(Chaos[documents.Auction]):
@@ -86,11 +86,11 @@ class Bidders(Chaos[documents.Auction]):
 
 
 class LateBidders(Bidders, Chaos[documents.PatientAuction]):
-    """Bids are refused only once the closing alarm has rung."""
+    """A chaos test for an auction that refuses bids only after its closing alarm has fired."""
 
 
 class Sellers(Chaos[Shop]):
-    """What one document sends to another one arrives once, and so does what comes back."""
+    """A chaos test that messages between documents, and their results, arrive exactly once."""
 
     @rule
     async def sell(self, me: Actor) -> None:

@@ -1,4 +1,4 @@
-"""Chaos tests in simulated clusters: what they find, that seeds repeat, and the command that runs them."""
+"""Tests for authors' chaos tests in simulated clusters: bug detection, reproducible seeds, and the command that runs them."""
 
 from __future__ import annotations
 

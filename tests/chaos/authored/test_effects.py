@@ -1,4 +1,4 @@
-"""Which messages took effect, as far as the log tells."""
+"""Tests for inferring from the log which messages took effect."""
 
 from __future__ import annotations
 

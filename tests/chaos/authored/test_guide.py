@@ -1,4 +1,4 @@
-"""The chaos tests of the authors' guide, run by pytest as an author runs them."""
+"""Tests that the chaos tests in the authoring guide run under pytest as printed."""
 
 from __future__ import annotations
 

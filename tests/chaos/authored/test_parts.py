@@ -1,4 +1,4 @@
-"""Runs with only some of their parts."""
+"""Tests for chaos runs that include only a subset of their steps, which is how a failing run is minimized."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Chaos tests on `simulate()`: what they find, what they take for a mistake of the test, and what they print."""
+"""Tests for chaos tests that run on `simulate()`: bug detection, errors in the test itself, and output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who answers documents in chaos tests: functions with @worker, actors, and those who say nothing."""
+"""Tests for the ways to answer asks in chaos tests: `@worker` functions, actors, and workers that never respond."""
 
 from __future__ import annotations
 

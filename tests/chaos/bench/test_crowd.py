@@ -1,4 +1,4 @@
-"""`moot bench crowd` says how many messages were not answered."""
+"""Tests that `moot bench crowd` reports the number of unanswered messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The benchmark of etcd: its encoding of requests, its parser of h2load's report, and that it notices refused puts."""
+"""Tests for the etcd benchmark: request encoding, parsing of h2load's report, and detection of rejected puts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot bench --folder`: nodes run in folders of their own, and must find their data from there."""
+"""Tests that `moot bench --folder` accepts a relative path, although each node has its own working directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot bench http` compares what does the same, in turns."""
+"""Tests that `moot bench http` compares equivalent operations in alternating runs."""
 
 from __future__ import annotations
 

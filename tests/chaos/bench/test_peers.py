@@ -1,4 +1,4 @@
-"""`moot bench peers`: it checks the answers of every system, and says why one was not measured."""
+"""Tests that `moot bench peers` verifies the responses of every system and reports why a system was skipped."""
 
 from __future__ import annotations
 

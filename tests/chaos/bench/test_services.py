@@ -1,4 +1,4 @@
-"""`moot bench services`: the services without Moot do what a careful team promises, and lines are counted in one way."""
+"""Tests for `moot bench services`: the correctness of the baseline services, and consistent line counting."""
 
 from __future__ import annotations
 

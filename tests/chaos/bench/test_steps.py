@@ -1,4 +1,4 @@
-"""`moot bench steps`: every operation uses up its budget."""
+"""Tests that every operation in `moot bench steps` exhausts its step budget."""
 
 from chaos.bench.steps import OPERATIONS
 from tests.cli.terminal import called

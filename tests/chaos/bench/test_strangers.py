@@ -1,4 +1,4 @@
-"""`moot bench strangers`: whatever ten connections leave unfinished, a node stays small, and visitors have their answers."""
+"""Tests for `moot bench strangers`: unfinished requests neither inflate a node's memory nor block other visitors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot bench tally` knows how much it has added, so that it can compare the sum."""
+"""Tests that `moot bench tally` counts its increments, so that it can verify the sum."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot bench views`: the cost of a change does not depend on the size of the document."""
+"""Tests for `moot bench views`: the cost of a change is independent of the size of the document."""
 
 from __future__ import annotations
 

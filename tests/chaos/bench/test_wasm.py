@@ -1,4 +1,4 @@
-"""`moot bench wasm`: the same counter in each language whose module is there or can be built."""
+"""Tests for `moot bench wasm`, which measures the same counter in each language whose module exists or can be built."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker of answers knows when a session may say that the cluster has no room, or that an outcome is unknown."""
+"""Tests for the response checker: when a session may report that the cluster is full or that an outcome is unknown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker of archives tells an entry that is missing, wrong or too early from one that a node had to give up."""
+"""Tests that the archive checker distinguishes missing, wrong or premature entries from those that a node had to drop."""
 
 from __future__ import annotations
 

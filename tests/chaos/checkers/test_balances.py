@@ -1,4 +1,4 @@
-"""The checker of balances knows which refusals hide the answer of a command that runs."""
+"""Tests that the balance checker detects rejections that mask the result of a command that executes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Overlap of configurations, compared with what the Raft thesis says about joint consensus and about its bug."""
+"""Tests for the configuration overlap checker, against joint consensus and the known membership bug in the Raft thesis."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker of kept history excuses what a leader could not get, and no move or split that deletes what it could."""
+"""Tests that the history checker tolerates history that a leader could not fetch, but not loss by a move or split."""
 
 from __future__ import annotations
 

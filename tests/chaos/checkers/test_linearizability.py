@@ -1,4 +1,4 @@
-"""The linearizability search, compared with trying every order, and with histories that are known to be wrong."""
+"""Tests for the linearizability checker, against brute-force search and known non-linearizable histories."""
 
 from __future__ import annotations
 

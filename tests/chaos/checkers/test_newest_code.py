@@ -1,4 +1,4 @@
-"""The checker of new code asks for a majority of a shard's voters, whatever the other nodes do."""
+"""Tests that the code freshness checker depends on a majority of a shard's voters, regardless of other nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `moot chaos drill` refuses: wrong command lines, and journals that break a promise."""
+"""Tests that `moot chaos drill` rejects invalid arguments and journals that violate a guarantee."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a soak concludes from its measurements: which fault explains a pause, and whether a node grows."""
+"""Tests for the analysis of soak runs: attributing pauses to faults, and detecting a node's resource growth."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""chaos/mutants/README.md names only planted bugs and tests that exist, and counts the bugs correctly."""
+"""Tests that chaos/mutants/README.md names only existing mutants and tests, and counts the mutants correctly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs: a hunt finds them, reports those that it misses, and leaves the product unchanged."""
+"""Tests for mutation testing: a run detects mutants, reports the survivors, and leaves the product unchanged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moot play`: several browsers on one page, whose leader is killed; who may come in; and the house, which plays cards."""
+"""Tests for `moot play`: leader failure with several browsers on one page, access control, and the automated card player."""
 
 from __future__ import annotations
 

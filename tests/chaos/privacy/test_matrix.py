@@ -1,4 +1,4 @@
-"""Hidden values make no difference to a viewer of any generated class, and the matrix notices when they do."""
+"""Tests for the privacy matrix: hidden values never affect a viewer of a generated class, and leaks are detected."""
 
 from __future__ import annotations
 

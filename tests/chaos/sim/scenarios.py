@@ -1,4 +1,4 @@
-"""Cheaper scenarios, for tests that look at one part of a simulated run."""
+"""Reduced scenarios for tests that examine one aspect of a simulated run."""
 
 from __future__ import annotations
 

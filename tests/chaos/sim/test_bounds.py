@@ -1,4 +1,4 @@
-"""Tiny bounds reach the product."""
+"""Tests that the simulator's reduced limits take effect in the product's modules."""
 
 from __future__ import annotations
 

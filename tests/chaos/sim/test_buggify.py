@@ -1,4 +1,4 @@
-"""Sites do only what the product may do on its own."""
+"""Tests that buggify sites trigger only behavior that the product could exhibit on its own."""
 
 from __future__ import annotations
 

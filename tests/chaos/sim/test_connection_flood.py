@@ -1,4 +1,4 @@
-"""Strangers who take all files of a node keep neither its engine nor its clients from working."""
+"""Tests that a node keeps working while unauthenticated connections exhaust its file descriptors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes do little for strangers, for windows on tables, and for one page of a long history."""
+"""Tests that nodes do bounded work for unauthenticated clients, table windows, and one page of a long history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Repeats one short scenario. Each time the process dies at a later write, frame or sync."""
+"""Tests for crash recovery: one short scenario is repeated, each time with a crash at a later write, frame or sync."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Thousands of viewers of one document are all served, whatever happens to its leaders and to their gateways."""
+"""Tests that thousands of viewers of one document are all served despite leader and gateway failures."""
 
 from __future__ import annotations
 

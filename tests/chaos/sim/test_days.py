@@ -1,4 +1,4 @@
-"""Machines join, leave and die while other faults happen: each story comes to its end, and no checker complains."""
+"""Tests that scenarios in which machines join, leave and fail complete under other faults and pass all checkers."""
 
 from __future__ import annotations
 

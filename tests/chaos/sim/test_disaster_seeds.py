@@ -1,4 +1,4 @@
-"""Runs with disasters keep their promises. `make fuzz` runs fresh seeds."""
+"""Tests that simulated runs with disasters uphold their guarantees. `make fuzz` runs fresh seeds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The simulated disk breaks only what a store can notice."""
+"""Tests that the simulated disk injects only corruption that a store can detect."""
 
 from __future__ import annotations
 

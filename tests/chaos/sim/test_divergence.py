@@ -1,4 +1,4 @@
-"""A nondeterministic handler in simulated clusters: the cluster finds it, and ends with equal replicas."""
+"""Tests that simulated clusters detect a nondeterministic handler and converge to identical replicas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Each scripted disaster is repaired, and shows its planted bug to the intended checker. `make fuzz` varies the timing."""
+"""Tests that each scripted disaster is repaired, and that the intended checker detects its mutant.
+
+`make fuzz` varies the timing.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checkers and actors hold nothing against a cluster that is right, whatever else the seed has drawn."""
+"""Tests that checkers and actors report no false positives for a correct cluster, whichever faults the seed selects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which leader a simulated cluster can do without."""
+"""Tests for the simulator's rule for when a cluster can tolerate the loss of a leader."""
 
 from __future__ import annotations
 

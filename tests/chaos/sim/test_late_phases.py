@@ -1,4 +1,4 @@
-"""The phases after healing begin in whatever state the faults have left, and hold nothing against a cluster that is right."""
+"""Tests that the phases after healing start from any state that the faults leave, and report no false positives."""
 
 from __future__ import annotations
 

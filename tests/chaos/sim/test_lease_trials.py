@@ -1,4 +1,4 @@
-"""Seeds about leases: clocks stay within what a lease allows, and the faults do what they describe."""
+"""Tests for the simulator's lease trials: clock drift stays within the lease bound, and each fault has its intended effect."""
 
 from __future__ import annotations
 

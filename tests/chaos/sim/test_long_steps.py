@@ -1,4 +1,4 @@
-"""No shard changes its leader because one step of a turn takes long, below the stated bound; beyond it every shard does."""
+"""Tests that a blocking operation causes no leader change below the documented bound, and does in every shard above it."""
 
 from __future__ import annotations
 

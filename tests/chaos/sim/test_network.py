@@ -1,4 +1,4 @@
-"""The simulated network keeps the promises of TCP."""
+"""Tests that the simulated network provides the guarantees of TCP."""
 
 from __future__ import annotations
 

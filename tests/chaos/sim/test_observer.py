@@ -1,4 +1,4 @@
-"""Each part of a run hears of the events that it has methods for."""
+"""Tests that each observer of a simulated run receives the events for which it has methods."""
 
 from __future__ import annotations
 

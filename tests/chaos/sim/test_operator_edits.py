@@ -1,4 +1,4 @@
-"""Repairs, forks and erasures while nodes, disks and networks fail: each takes effect once, in order, on every replica."""
+"""Tests that repairs, forks and erasures apply once and in order on every replica while nodes, disks and networks fail."""
 
 from __future__ import annotations
 

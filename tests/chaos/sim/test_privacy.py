@@ -1,4 +1,7 @@
-"""A viewer cannot tell two worlds apart, and the comparison notices when it can. `make fuzz` runs fresh seeds."""
+"""Tests for noninterference: a viewer cannot distinguish two runs, and the comparison detects leaks.
+
+`make fuzz` runs fresh seeds.
+"""
 
 from __future__ import annotations
 

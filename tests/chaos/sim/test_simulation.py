@@ -1,4 +1,4 @@
-"""Whole clusters under faults: new seeds, seeds that once found a bug, and tests of the simulator itself."""
+"""Tests for whole simulated clusters under faults, with new seeds and regression seeds, and for the simulator itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The simulated object store fails in every way, and loses nothing that it has said to have."""
+"""Tests that the simulated object store exercises every failure mode and never loses an acknowledged object."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What archiving adds to the price of a message: `python -m tests.core.archiving.benchmark`.
+"""A benchmark of the archiving overhead per message: `python -m tests.core.archiving.benchmark`.
 
-Two clusters of three nodes run in this process, and take the same messages in turns. One has an encrypted archive in a folder.
-Processor time of everything that a node does for a message, but for sockets and disks: so the share is a little too high.
+Two three-node clusters run in this process and alternately handle the same messages. One has an encrypted archive in a
+directory. The CPU time covers all of a node's work except socket and disk I/O, so the overhead is slightly overestimated.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ ROUNDS = 11
 
 
 class Side:
-    """One of the clusters. store: what has its archive, if there is one."""
+    """One of the two clusters under comparison.
+
+    store: the object store of its archive, if it has one.
+    """
 
     def __init__(self, store: ObjectStore | None) -> None:
         self._store = store

@@ -1,4 +1,4 @@
-"""Albums with large files, in a cluster with an archive."""
+"""Helpers for album documents with large files in a cluster with an archive."""
 
 from __future__ import annotations
 

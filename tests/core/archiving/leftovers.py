@@ -1,7 +1,7 @@
-"""What documents that nobody uses leave on each disk: `python -m tests.core.archiving.leftovers`.
+"""A measurement of the disk space that idle documents occupy: `python -m tests.core.archiving.leftovers`.
 
-Three nodes in this process take documents of 20 KiB, each written by one command. The archive is in memory, and days are
-seconds.
+Three nodes in this process store documents of 20 KiB, each written by one command. The archive is in memory, and days are
+scaled down to seconds.
 """
 
 from __future__ import annotations

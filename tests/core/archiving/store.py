@@ -1,4 +1,4 @@
-"""A world whose nodes ship to an object store in memory."""
+"""A simulated cluster whose nodes archive to an in-memory object store."""
 
 from __future__ import annotations
 
@@ -23,8 +23,12 @@ SMALL = CompactionConfig(every_entries=16, kept_entries=4, lagging_entries=64)
 
 
 class Store:
-    """An object store in memory, for all nodes of a world. away: it takes nothing. refuses: the names that it does not take.
-    unreadable: those that it does not give back. repeated: the folders whose objects may come twice.
+    """An in-memory object store that all nodes of a simulated cluster share.
+
+    away: whether it rejects all writes.
+    refuses: the names for which writes fail.
+    unreadable: the names for which reads fail.
+    repeated: the directories whose objects may be written twice.
     """
 
     def __init__(self, world: World) -> None:

@@ -1,4 +1,4 @@
-"""Nodes notice that the store has lost objects although its id is the same, and store them again."""
+"""Tests that nodes detect objects missing from a store whose ID is unchanged, and upload them again."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The order in which shards get their bases, and what it costs to have many of them."""
+"""Tests for the order in which shards get base backups, and for the cost of scheduling many of them."""
 
 from __future__ import annotations
 

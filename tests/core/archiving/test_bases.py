@@ -1,4 +1,4 @@
-"""Every shard has a base in the archive, from which its documents can be had again together with the entries behind it."""
+"""Tests that every shard has a base backup from which, with the subsequent entries, its documents can be restored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Large files reach the archive, each once, and come back from it when no node has them."""
+"""Tests that large files are archived exactly once, and are fetched from the archive when no node has them."""
 
 from __future__ import annotations
 

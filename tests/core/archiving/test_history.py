@@ -1,4 +1,4 @@
-"""Old commands go to the archive before the disks lose them, and whoever reads a history goes on there."""
+"""Tests that old commands are archived before they are deleted from disk, and that history reads continue in the archive."""
 
 from __future__ import annotations
 

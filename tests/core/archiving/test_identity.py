@@ -1,4 +1,4 @@
-"""Nodes notice that the store is another archive, fill it, and call it complete only when it can be restored."""
+"""Tests that nodes detect a replaced archive, backfill it, and report it complete only when it can be restored."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The shard map and the recorded recoveries explain the shards and lines of the cluster's own archive, and no others."""
+"""Tests that the shard map and recorded recoveries account for exactly the shards and lineages of the cluster's archive."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""Every committed entry comes into the archive, whoever leads, and no log is cut before."""
+"""Tests that every committed entry is archived across leader changes, and that no log is truncated before then."""
 
 from __future__ import annotations
 

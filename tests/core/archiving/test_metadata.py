@@ -1,4 +1,4 @@
-"""`moot status` calls an archive complete only when it has the decisions that a restore of the other shards needs."""
+"""Tests that `moot status` reports an archive as complete only when it has the cluster metadata that a restore needs."""
 
 from cluster.archive.names import BASES, LOGS
 from cluster.core.archiving.config import ArchiveConfig

@@ -1,4 +1,4 @@
-"""A node writes to an archive, and deletes from it, only if it holds the history of the node's own cluster."""
+"""Tests that a node writes to or deletes from an archive only if the archive holds its own cluster's history."""
 
 import copy
 

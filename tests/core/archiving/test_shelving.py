@@ -1,4 +1,4 @@
-"""Documents that nobody uses leave the disks, and come back when somebody does."""
+"""Tests that idle documents are offloaded to the archive and are loaded again on their next use."""
 
 from __future__ import annotations
 

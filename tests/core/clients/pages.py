@@ -1,4 +1,4 @@
-"""A page of an index, or an aggregate, as a client of the simulated world has it."""
+"""A client-side copy of an index page or an aggregate in the simulated cluster."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from tests.core.world import Client, World
 
 
 class Page:
-    """Watches from the start. resets: how often it was sent as a whole."""
+    """A page that is watched from the moment it is created.
+
+    resets: how many times it was sent in full.
+    """
 
     def __init__(self, client: Client, query: str = "Scores.ranked", *, credit: int = 1 << 20, **page: Any) -> None:
         self.client, self.query, self.asked = client, query, page

@@ -1,4 +1,4 @@
-"""Alarms in a cluster: they ring once, at their time or soon after, whoever leads by then and whatever is in memory."""
+"""Tests that alarms fire once and on time or soon after, across leader changes and cache evictions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a viewer asks of views and windows changes on the open stream: through deaths of leaders, and nothing hidden is told."""
+"""Tests for changing view and window arguments on an open watch, across leader failures and without leaking hidden data."""
 
 from __future__ import annotations
 

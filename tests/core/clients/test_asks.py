@@ -1,4 +1,4 @@
-"""Workers in a cluster: what documents ask is handed out to whom they ask, one worker at a time, until it is answered."""
+"""Tests that each ask is dispatched to the workers that it addresses, one worker at a time, until it is answered."""
 
 from __future__ import annotations
 

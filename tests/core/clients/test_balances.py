@@ -1,4 +1,4 @@
-"""What a space has paid for: it writes until that is used up, goes on reading, and goes on writing when more is paid."""
+"""Tests for balances: when a space exhausts its balance, reads continue and writes are rejected until it is funded again."""
 
 from __future__ import annotations
 

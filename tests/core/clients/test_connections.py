@@ -1,6 +1,4 @@
-"""Connections in a cluster: each is told to its document once when it comes and once when it is gone, whoever leads by then and
-whatever becomes of leaders, gateways and records meanwhile.
-"""
+"""Tests that a document sees each connect and disconnect exactly once, despite leader, gateway and checkpoint faults."""
 
 from __future__ import annotations
 

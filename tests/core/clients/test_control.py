@@ -1,4 +1,4 @@
-"""Operators' calls travel between nodes like operations, and each gets its one answer."""
+"""Tests that admin calls are forwarded between nodes like client operations, and that each gets exactly one response."""
 
 from __future__ import annotations
 

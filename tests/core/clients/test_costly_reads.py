@@ -1,4 +1,4 @@
-"""Costly and runaway reads in a cluster: they are sliced, halt nothing, and leave every watch with a consistent view."""
+"""Tests that expensive and runaway reads are time-sliced, halt no replica, and leave every watch with a consistent view."""
 
 import msgspec
 import pytest

@@ -1,4 +1,4 @@
-"""Documents that come to be because several came at once, through a storm of deaths, partitions and changes of leader."""
+"""Tests for concurrent creation of documents on first use, under crashes, partitions and leader changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Once a watch has ended, no reply with its id follows, whatever those still say who were asked to serve it."""
+"""Tests that no reply carries the ID of an ended watch, even if the nodes that served it still respond."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who follows an aggregate gets every document once, and then each change, whatever happens meanwhile."""
+"""Tests that a feed delivers every document once and then each change, despite failures."""
 
 from __future__ import annotations
 

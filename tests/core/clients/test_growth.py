@@ -1,4 +1,4 @@
-"""Work that must not grow with the square of what there is. Steps are counted, not time."""
+"""Tests that work does not grow quadratically. They count operations instead of measuring time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Links in a cluster: documents have what others export, whoever leads, wherever the others are and whatever is in memory."""
+"""Tests that links deliver exported values regardless of leader changes, shard placement and cache evictions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who watches a page of an index has in the end what `find` tells, whatever happens meanwhile."""
+"""Tests that a watched index page converges on the result of `find`, despite failures."""
 
 from __future__ import annotations
 

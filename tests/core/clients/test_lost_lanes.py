@@ -1,4 +1,4 @@
-"""One lane to a peer breaks, and the others go on carrying frames."""
+"""Tests for the failure of one connection class (`Lane`) to a peer while the others keep carrying frames."""
 
 from __future__ import annotations
 

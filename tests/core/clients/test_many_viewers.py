@@ -1,6 +1,4 @@
-"""Viewers are served in slices of time. Here a slice is over after one viewer, and everything that a client is told stays in
-order all the same.
-"""
+"""Tests that replies stay in order when viewers are served in time slices. Here each slice serves one viewer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A watch that its client opens again under its number: the client lost its connection to the gateway, and not its place."""
+"""Tests for reopening a watch under the same ID after the client has lost its connection to the gateway."""
 
 from __future__ import annotations
 

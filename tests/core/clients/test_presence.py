@@ -1,4 +1,4 @@
-"""What connections show each other, through a storm of deaths, cuts and changes of leader: never logged, never left over."""
+"""Tests that presence values are never logged and never outlive their connection, under crashes and partitions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What documents send each other in a cluster runs once, whoever leads, and the sender hears what came of it."""
+"""Tests that messages between documents execute once across leader changes, and that the sender receives the outcome."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What crowds add to a tally: few messages carry it, and each acknowledged addition counts exactly once, whatever fails."""
+"""Tests that tally increments are coalesced into few messages, and that each acknowledged one counts once despite failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A gateway that a broken network keeps from a shard's leader, while everybody else hears both."""
+"""Tests for a partial partition that separates a gateway from a shard's leader while all other nodes reach both."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Watches that wait to be opened again."""
+"""Tests for the scheduling of watches that are waiting to be reopened."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a leader sends to crowds is passed on to every viewer, and leaders are told when that is done."""
+"""Tests that a leader's updates to a watch group reach every viewer and are then acknowledged to the leader."""
 
 from __future__ import annotations
 

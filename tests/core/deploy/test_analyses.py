@@ -1,4 +1,4 @@
-"""Code that must be analysed outside of the pump before documents can use it."""
+"""Tests for code that must be analyzed outside the node core before documents can use it."""
 
 from __future__ import annotations
 

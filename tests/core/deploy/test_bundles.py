@@ -1,4 +1,4 @@
-"""Every node has all deployed code in the end, however slow its peers are."""
+"""Tests that every node eventually has all deployed bundles, however slow its peers are."""
 
 from __future__ import annotations
 

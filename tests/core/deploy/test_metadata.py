@@ -1,4 +1,4 @@
-"""How nodes learn what the system shard has decided."""
+"""Tests for how nodes obtain the cluster metadata from the system shard."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Code outlives the nodes that had it first."""
+"""Tests that deployed code remains available after the nodes that first stored it are gone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""New code for documents in use: which documents get it, when, exactly once, and in spite of failures."""
+"""Tests for upgrades of documents in use: which documents get new code and when, exactly once and despite failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A document whose handler reads what it must not: the difference is found, reported and repaired, without losing a command."""
+"""Tests that divergence caused by a nondeterministic handler is detected, reported and repaired without losing a command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""While it is unknown which replica is right: what waits for the decision, what must not wait, and which answers count."""
+"""Tests for unresolved divergence: which operations wait for the verdict, which must not, and which responses count."""
 
 from __future__ import annotations
 

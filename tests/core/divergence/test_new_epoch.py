@@ -1,4 +1,4 @@
-"""After a replica was outvoted, the document continues in a new epoch, so that no position keeps two meanings."""
+"""Tests that a document starts a new epoch after a replica is outvoted, so that no position refers to two states."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""A document whose replicas all differ: an operator chooses one state, and all replicas continue from it, also those that were
-away.
-"""
+"""Tests for thawing a document whose replicas all differ: all replicas, even offline ones, adopt the operator's choice."""
 
 from __future__ import annotations
 

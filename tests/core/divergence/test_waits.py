@@ -1,4 +1,4 @@
-"""A document waits for a voter that is away only once, and a report that stays open does no harm later."""
+"""Tests that a document waits only once for an offline voter, and that an open divergence report does no harm later."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An album with large files in a simulated cluster, and a client that uploads them part by part."""
+"""An album with large files in a simulated cluster, and a client that uploads them in chunks."""
 
 from __future__ import annotations
 

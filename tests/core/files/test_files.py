@@ -1,4 +1,4 @@
-"""Large files in a cluster: they are safe before they get a name, every node has them, and they go when nothing names them."""
+"""Tests that large files are durable before they are referenced, reach every node, and are deleted when unreferenced."""
 
 from __future__ import annotations
 

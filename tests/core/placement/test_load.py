@@ -1,4 +1,4 @@
-"""Leaders report how large and busy their shards are, and the cluster splits shards accordingly."""
+"""Tests that leaders report the size and load of their shards, and that the cluster splits shards accordingly."""
 
 from __future__ import annotations
 

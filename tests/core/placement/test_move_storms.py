@@ -1,7 +1,9 @@
-"""Replicas move between nodes during a storm. Acknowledged writes are there, once and in order, replicas agree, every move can
-be completed, and no node keeps data of replicas that left it.
+"""Tests for replica moves under random faults.
 
-A seed that found a fault stays in `FOUND`, with what it found.
+Acknowledged writes must appear once and in order, replicas must agree, every move must be able to complete, and no node may
+keep the data of a removed replica.
+
+`FOUND` lists the regression seeds, each with the bug that it found.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Moves of replicas between nodes: under load, and while the leader, the target or the operator's client fails."""
+"""Tests for replica moves under load, and while the leader, the target or the operator's client fails."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Moves of a shard whose split is not reported yet."""
+"""Tests for moving a shard whose split has not been reported yet."""
 
 from __future__ import annotations
 

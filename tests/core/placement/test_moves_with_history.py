@@ -1,4 +1,4 @@
-"""History comes later than the documents. Moves and splits leave none of it behind, and do not wait for what nobody has."""
+"""Tests that moves and splits transfer all history, which lags behind the documents, and never wait for lost history."""
 
 from __future__ import annotations
 

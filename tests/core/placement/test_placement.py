@@ -1,4 +1,4 @@
-"""The placement controller over real pumps: its orders are carried out, whichever node fails meanwhile."""
+"""Tests that real node cores carry out the placement controller's orders despite node failures."""
 
 from __future__ import annotations
 

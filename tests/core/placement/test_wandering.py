@@ -1,4 +1,4 @@
-"""Cases around configuration changes that simulated clusters found."""
+"""Tests for edge cases in configuration changes that the simulator found."""
 
 from __future__ import annotations
 

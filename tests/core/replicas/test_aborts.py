@@ -1,6 +1,4 @@
-"""A command that the guard interrupts costs only its document: that is parked, and the log aborts the command or lets it
-stand.
-"""
+"""Tests that an interrupted command affects only its document, which is parked until the log aborts or confirms the command."""
 
 import math
 import random

@@ -1,4 +1,4 @@
-"""A base that replaces a survivor is installed in one batch with the entries after it, or not at all."""
+"""Tests that a base backup that replaces a survivor is installed atomically with the entries that follow it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An unexpected exception costs the replica or connection that the node worked for, and is logged, like every other halt."""
+"""Tests that an unexpected exception is logged and affects only the replica or connection for which it was raised."""
 
 import logging
 

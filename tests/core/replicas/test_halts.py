@@ -1,4 +1,4 @@
-"""Replicas that halt at a command: they are rebuilt from one that has applied it, or the shard's log isolates it."""
+"""Tests for replicas that halt at a command: they are rebuilt from a replica that applied it, or the command is isolated."""
 
 from __future__ import annotations
 

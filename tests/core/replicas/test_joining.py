@@ -1,4 +1,4 @@
-"""A node that joined later: it has no replica of shard 0, but must know all decisions."""
+"""Tests for a node that joins later, which has no replica of shard 0 but needs all cluster metadata."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A leader knows which followers lack entries that they do not take, and for how long."""
+"""Tests that a leader tracks which followers are not accepting entries, and for how long."""
 
 from __future__ import annotations
 

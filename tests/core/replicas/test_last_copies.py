@@ -1,4 +1,4 @@
-"""A recovery never replaces or gives up the last copy of acknowledged commands without saying so."""
+"""Tests that a recovery never silently replaces or discards the last copy of acknowledged commands."""
 
 import json
 import sys

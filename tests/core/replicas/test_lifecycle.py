@@ -1,4 +1,4 @@
-"""Replicas are created by invitation and removed by notice. Their ids are never used again, and their data are erased."""
+"""Tests for the creation and removal of replicas: IDs are never reused, and the data of a removed replica is erased."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Logs of shards that rest keep nothing for ever."""
+"""Tests that the logs of idle shards are eventually truncated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Replicas that lost their logs: they never vote or acknowledge again, and are replaced under new ids."""
+"""Tests that a replica that lost its log never votes or acknowledges again, and is replaced under a new ID."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A recovery does not silently continue with a state that the majority has outvoted."""
+"""Tests that a recovery never silently continues from a state that the majority outvoted."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Neither a recovery nor a restore silently brings back a command that was isolated after the leader had run it."""
+"""Tests that no recovery or restore silently revives a command that was isolated after the leader had executed it."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Leaders on a failed node are replaced: within an election timeout if the node falls silent, at once if its port is closed."""
+"""Tests for leader failover: within an election timeout if the node is silent, and immediately if its port is closed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Quiescent groups: they cost nothing while idle, and wake for everything that a timer would have shown them."""
+"""Tests for quiescent Raft groups, which cost nothing while idle and wake for every event that a timer would have detected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shards that lost the majority of their voters for good continue from a survivor, but only if an operator asks for it."""
+"""Tests for operator-initiated recovery from a surviving replica after a shard has permanently lost its quorum."""
 
 from __future__ import annotations
 

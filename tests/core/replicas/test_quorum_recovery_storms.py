@@ -1,8 +1,8 @@
-"""A majority is lost in the middle of a storm, and an operator continues from the survivors. Exactly what a survivor had is
-there, once and in order. The lost nodes come back at any time and change nothing.
+"""Tests for recovery from quorum loss under random faults.
 
-The test does not guess what may be missing. It reads the newest log among the survivors before the recovery, which defines the
-content of every document afterwards.
+The recovered cluster must contain exactly what a survivor had, once and in order. The lost nodes may return at any time and
+must have no effect. The expected content of every document comes from the survivors' newest log, which is read before the
+recovery.
 """
 
 from __future__ import annotations

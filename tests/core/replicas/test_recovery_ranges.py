@@ -1,4 +1,4 @@
-"""Recoveries whose sources are of different ages: afterwards every hash has one owner, with its documents and its code."""
+"""Tests that after a recovery from sources of different ages, every hash has one owner, with its documents and code."""
 
 from __future__ import annotations
 

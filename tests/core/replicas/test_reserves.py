@@ -1,4 +1,4 @@
-"""The other survivors of a recovery stay on disk while the recovered shard has only one copy."""
+"""Tests for reserves: the other survivors of a recovery stay on disk while the recovered shard has only one replica."""
 
 from __future__ import annotations
 

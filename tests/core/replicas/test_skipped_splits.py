@@ -1,4 +1,4 @@
-"""Replicas that get past a split by a snapshot, before the split is reported."""
+"""Tests for replicas that skip a split by installing a snapshot before the split is reported."""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""Shards are split while their replicas move during a storm. Acknowledged writes are there, once and in order. Each document is
-in one shard, replicas agree, and no data are left in a wrong place.
+"""Tests for concurrent shard splits and replica moves under random faults.
 
-A seed that found a fault stays in `FOUND`, with what it found.
+Acknowledged writes must appear once and in order, each document must be in exactly one shard, replicas must agree, and no stray
+data may remain.
+
+`FOUND` lists the regression seeds, each with the bug that it found.
 """
 
 from __future__ import annotations

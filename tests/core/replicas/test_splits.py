@@ -1,4 +1,4 @@
-"""Splits of shards under load: nothing is lost, doubled or shown twice, whichever node fails at any step."""
+"""Tests that shard splits under load lose and duplicate nothing, whichever node fails at any step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One replica has the beginning of all histories, and is away while the others split the shard. No split deletes that."""
+"""Tests that splits preserve old history whose only copy is on a replica that is offline during the split."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A recovery sees all that a node has on its disk, and the node refuses to erase more than the plan says."""
+"""Tests that a recovery sees everything on a node's disk, and that the node erases no more than the plan specifies."""
 
 import json
 from contextlib import nullcontext

@@ -1,4 +1,4 @@
-"""A recovery accounts for every node that a survivor knows, and erases nothing on a node that none knows."""
+"""Tests that a recovery accounts for every node known to a survivor, and erases nothing on unknown nodes."""
 
 from __future__ import annotations
 

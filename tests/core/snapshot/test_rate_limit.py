@@ -1,4 +1,4 @@
-"""The rate limit and the adaptive timeout of snapshot transfers."""
+"""Tests for the rate limit and the adaptive timeout of snapshot transfers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Snapshot transfers that are interrupted and continue where they stopped, because the receiver stores its progress."""
+"""Tests that interrupted snapshot transfers resume from the progress that the receiver has stored."""
 
 from __future__ import annotations
 

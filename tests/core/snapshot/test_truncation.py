@@ -1,5 +1,6 @@
-"""Truncation of logs in whole clusters. Each truncation is compared with what the other nodes really have, not with what the
-leader believes.
+"""Tests for log truncation in whole clusters.
+
+Each truncation is checked against the actual logs of the other nodes, not against the leader's view of them.
 """
 
 from __future__ import annotations

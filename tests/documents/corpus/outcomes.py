@@ -1,4 +1,4 @@
-"""Prints what the corpus comes to in documents, one line for each function: run by test_corpus.py."""
+"""A script for test_corpus.py that prints the outcome of each corpus function when it runs in a document."""
 
 import json
 import pathlib

@@ -1,7 +1,6 @@
-"""Runs the functions of ordinary Python files twice: in CPython, and as handlers of a document.
+"""Helpers that run the functions of ordinary Python files twice: in CPython, and as handlers of a document.
 
-Every function at the top of a file that takes no parameters is run. Its outcome is the text of its result or of its exception,
-and what it printed.
+Every top-level function without parameters is run. Its outcome is the text of its result or exception, plus its printed output.
 """
 
 from __future__ import annotations

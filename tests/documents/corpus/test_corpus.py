@@ -1,6 +1,6 @@
-"""Ordinary Python means the same in a document as in CPython: values, exceptions and what is printed.
+"""Tests that ordinary Python has the same values, exceptions and output in a document as in CPython.
 
-A function that differs belongs into the sandbox, or its code is refused when it is deployed.
+If a function differs, either the sandbox must support it or deployment must reject it.
 """
 
 from __future__ import annotations

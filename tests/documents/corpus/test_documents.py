@@ -1,4 +1,4 @@
-"""Ordinary classes and functions around a document: mixins, decorators, helpers that take its state."""
+"""Tests for ordinary classes and functions used with a document: mixins, decorators, and helpers that receive its state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What handlers do with lists, dictionaries and records of the state has the results of plain Python.
+"""Tests that operations on lists, dictionaries and records in document state give the same results as in plain Python.
 
 Each idiom runs on an ordinary object in CPython and on a document. Both give the text of the result, or the class of the error.
 """

@@ -1,4 +1,4 @@
-"""Aggregates that cannot work are refused when they are deployed, with their line and what to write."""
+"""Tests that deployment rejects invalid aggregates with their line and a suggested fix."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A wrong argument of a declaration is refused when the code is deployed: with its line, its name and what to write."""
+"""Tests that deployment rejects an invalid argument of a declaration with its line, its name and a suggested fix."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is said to carry over can be loaded, whatever the old code wrote; and the ways in which a type may widen are known."""
+"""Tests for schema compatibility: state that is declared compatible always loads, and only known type widenings are allowed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stacked decorators: each of them counts, and what cannot stand together is refused with its line."""
+"""Tests for stacked decorators: each takes effect, and invalid combinations are rejected with their line."""
 
 from __future__ import annotations
 

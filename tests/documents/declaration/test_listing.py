@@ -1,4 +1,4 @@
-"""The word of a class on who may list its documents."""
+"""Tests for a class's policy on who may list its documents."""
 
 from __future__ import annotations
 

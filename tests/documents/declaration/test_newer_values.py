@@ -1,4 +1,4 @@
-"""Fields that only the other space knows are left out wherever a record is, and only if that loses nothing."""
+"""Tests that fields known only to the other space are dropped from any record, but only if no data is lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A policy that a declaration names resolves like a method, in every place that can name one."""
+"""Tests that a policy name resolves like a method in every declaration that accepts one."""
 
 from __future__ import annotations
 

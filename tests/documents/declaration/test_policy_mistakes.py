@@ -1,4 +1,7 @@
-"""A declaration that would show more than it seems to is refused. Code that is deployed already loads, and is reported."""
+"""Tests that declarations that expose more than they appear to are rejected.
+
+Code that is already deployed still loads, and is reported.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Presence at deployment: what may be declared, who sees it, and that no code of the document can."""
+"""Tests for presence declarations: what may be declared, who sees it, and that document code cannot read it."""
 
 from __future__ import annotations
 

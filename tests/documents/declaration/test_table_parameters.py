@@ -1,4 +1,4 @@
-"""A Table cannot be read from a message, and a record with one cannot be copied. Authors are warned of what needs that."""
+"""Tests for the warnings about code that would read a Table from a message or copy a record that contains one."""
 
 from __future__ import annotations
 

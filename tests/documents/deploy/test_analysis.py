@@ -1,4 +1,4 @@
-"""What of a bundle is analysed without executing it, so that another thread can do it."""
+"""Tests for the static analysis of bundles, which executes no code and can therefore run in another thread."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bundles: canonical bytes, bounds, and how their modules find each other."""
+"""Tests for bundles: canonical encoding, size limits, and imports between their modules."""
 
 from __future__ import annotations
 

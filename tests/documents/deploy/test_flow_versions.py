@@ -1,4 +1,4 @@
-"""New code while flows wait: they go on, or the deployment is refused and says where and why."""
+"""Tests for deployments while flows are suspended: the flows resume, or the deployment fails with a location and reason."""
 
 from __future__ import annotations
 

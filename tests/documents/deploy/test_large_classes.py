@@ -1,4 +1,4 @@
-"""The time that it takes to load a class grows with its fields, not with their square, and very large ones are refused."""
+"""Tests that class loading time grows linearly with the number of fields, and that very large classes are rejected."""
 
 from __future__ import annotations
 

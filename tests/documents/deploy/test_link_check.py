@@ -1,4 +1,4 @@
-"""An operator is told before a deployment which links it would leave without anything."""
+"""Tests that operators are warned before a deployment that would break links."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What may not be deployed is refused with a code, a place, the reason and a replacement, all of it at once."""
+"""Tests for the deployment linter, which reports all findings together, each with a code, location, reason and replacement."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every reason not to deploy is explained, and the explanation is true: broken code is refused for it, repaired code is not."""
+"""Tests that every lint rule has an explanation whose broken example is rejected and whose fixed example is accepted."""
 
 from __future__ import annotations
 

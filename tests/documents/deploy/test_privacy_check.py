@@ -1,4 +1,7 @@
-"""A visibility marker has its effect, or the deployment is refused. Code that is deployed already hides what it can."""
+"""Tests that a visibility marker either takes effect or fails the deployment.
+
+Code that is already deployed hides as much as it can.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every name that an author can import is explained, and the page says what the code says."""
+"""Tests that the authoring reference documents every importable name and matches the code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The same files with the same document class are the same code, however they are deployed."""
+"""Tests that the same files and document class count as the same code, however they are deployed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An operator is told before a deployment which messages between documents it would leave without a taker."""
+"""Tests that operators are warned before a deployment that would leave messages between documents without a handler."""
 
 from __future__ import annotations
 

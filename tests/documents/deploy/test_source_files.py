@@ -1,6 +1,4 @@
-"""On the author's machine a bundle runs in the author's own files: breakpoints stop there, coverage counts there, tracebacks
-name true lines.
-"""
+"""Tests that locally run bundles map to the author's files, so that breakpoints, coverage and tracebacks work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Findings about a file in TypeScript have no Python in them."""
+"""Tests that findings about TypeScript files use no Python syntax."""
 
 from __future__ import annotations
 

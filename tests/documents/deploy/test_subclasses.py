@@ -1,4 +1,4 @@
-"""A field holds records of one class, and who puts a subclass there learns it with the line."""
+"""Tests that storing a subclass in a field of a record class is rejected with the offending line."""
 
 from __future__ import annotations
 

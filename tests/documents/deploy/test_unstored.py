@@ -1,4 +1,7 @@
-"""A change counts as one before storing only if Python never finds its object in the state. Random programs try."""
+"""Tests for the analysis that finds mutations of objects not yet stored.
+
+Random programs check that no such object is in the state.
+"""
 
 from __future__ import annotations
 

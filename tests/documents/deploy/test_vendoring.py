@@ -1,4 +1,4 @@
-"""Dependencies in a bundle: pinned, checked and metered like the author's own code."""
+"""Tests that vendored dependencies in a bundle are pinned, checked and metered like the author's own code."""
 
 from __future__ import annotations
 

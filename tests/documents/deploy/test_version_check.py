@@ -1,4 +1,4 @@
-"""What a deployment may change without a hook, and what it is refused for: each finding with its place."""
+"""Tests for the version check: which changes need no upgrade hook, and which are rejected, with their locations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Views that take a principal from whoever asks are named, unless their author says that this is meant."""
+"""Tests for the warning about views whose caller chooses a principal argument, and for how authors suppress it."""
 
 from __future__ import annotations
 

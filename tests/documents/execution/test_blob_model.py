@@ -1,4 +1,4 @@
-"""Random changes of an album, done and undone, against a plain model: which bytes it keeps."""
+"""Model-based tests of which blobs an album retains under random changes and rollbacks."""
 
 from __future__ import annotations
 

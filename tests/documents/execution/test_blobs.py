@@ -1,4 +1,4 @@
-"""Files in the state: which bytes a document keeps, what is shown of them, and to whom they are given."""
+"""Tests for blobs in document state: which bytes are retained, how views show them, and who may read them."""
 
 from __future__ import annotations
 

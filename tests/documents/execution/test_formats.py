@@ -1,4 +1,4 @@
-"""Code of format 1 keeps the rules of 0.1.0, so that its history replays as it was; newer code does what Python does."""
+"""Tests that bundle format 1 keeps the semantics of 0.1.0 for replay, while newer formats follow Python."""
 
 from __future__ import annotations
 

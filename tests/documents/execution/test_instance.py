@@ -1,4 +1,4 @@
-"""Running commands: atomic, deterministic, and answered as the seam to the shard says."""
+"""Tests that commands execute atomically and deterministically, and return results as the shard's interface specifies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading what a message brings costs steps, and strangers cannot make a document read it."""
+"""Tests that decoding a payload costs steps, and that unauthorized clients cannot make a document decode one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An operator's repair of one document: budget and limits, undo, views, and what the order may be."""
+"""Tests for an operator's repair of one document: budget, limits, rollback, views, and request validation."""
 
 from __future__ import annotations
 

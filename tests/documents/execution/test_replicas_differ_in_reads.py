@@ -1,4 +1,4 @@
-"""A replica that serves reads, or was just loaded, runs every command like one that did nothing else."""
+"""Tests that serving reads or reloading a document does not affect how a replica executes commands."""
 
 from __future__ import annotations
 

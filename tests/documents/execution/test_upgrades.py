@@ -1,4 +1,4 @@
-"""New code for a document: what carries over, what hooks see and do, and that a failing one leaves everything as it was."""
+"""Tests for document upgrades: which state carries over, what hooks can do, and rollback after a failed hook."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The authors' page about versions does what it says."""
+"""Tests that the samples on the authoring page about versions behave as described."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Alarms and asks of one document: what is armed, when it fires, and what is left of it."""
+"""Tests for a document's alarms and asks: how they are armed, when they fire, and how they are cleaned up."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What one document knows of connections: who came and went, each told once, and what is left of them."""
+"""Tests for a document's connection tracking: each connect and disconnect is reported once, and then cleaned up."""
 
 from __future__ import annotations
 

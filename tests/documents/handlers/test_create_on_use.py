@@ -1,4 +1,4 @@
-"""`on_missing="create"` at deployment, and the channel on which such a creation runs."""
+"""Tests for the deployment of `on_missing="create"`, and for the channel on which such a creation runs."""
 
 from __future__ import annotations
 

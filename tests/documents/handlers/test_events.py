@@ -1,4 +1,4 @@
-"""What a handler emits leaves with its command or not at all, has a bound, and is no part of the state."""
+"""Tests that emitted events are atomic with their command, are bounded, and are not part of the state."""
 
 from __future__ import annotations
 

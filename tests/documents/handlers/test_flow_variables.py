@@ -1,4 +1,4 @@
-"""A variable means the same after an await as without it, or the flow fails with the reason."""
+"""Tests that an await does not change the meaning of a flow's variables, or else the flow fails with the reason."""
 
 import textwrap
 from collections import Counter

@@ -1,4 +1,4 @@
-"""Flows: what they keep, who they are, and what happens when something fails or is cancelled."""
+"""Tests for flows: their stored state, their identity, and their behavior on failure and cancellation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An answer that a flow has kept after a failure is consumed before anything cancels that flow."""
+"""Tests that an answer that a flow retained after a failure is consumed before the flow can be cancelled."""
 
 from datetime import timedelta
 

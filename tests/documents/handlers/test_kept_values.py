@@ -1,4 +1,4 @@
-"""The variables of flows: they come back as they were, and their data is the same on every replica."""
+"""Tests that flow variables round-trip through storage and are encoded identically on every replica."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Links of one document: what it asks for, which updates it takes, and what its code gets."""
+"""Tests for a document's links: which sources it subscribes to, which updates it accepts, and what its code receives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a document has on its way, for the leader that brings it: after each command, only what has changed."""
+"""Tests that a document's outbox reports only its changes to the leader after each command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HTTP handlers of a class: what is refused when they are declared, which one takes a request, and what they may answer."""
+"""Tests for HTTP handlers: validation of declarations, request routing, and permitted responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Generators of the texts that parsers and formatters take: well-formed ones, and near misses."""
+"""Generators of well-formed and slightly malformed input strings for parsers and formatters."""
 
 from random import Random
 

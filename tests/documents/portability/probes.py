@@ -1,4 +1,4 @@
-"""Calls everything that author code can reach with edge values, and prints what an author would observe.
+"""A script that calls everything reachable from document code with edge values, and prints the observable outcomes.
 
     python probes.py names                             the attributes and keywords that this interpreter knows, as JSON
     python probes.py run FORMAT SEED STRIDE < NAMES    one line for each probe: the expression, a tab, and its outcome
@@ -119,7 +119,7 @@ def is_mutable(kind):
 
 
 class Author:
-    """A module of author code, to which expressions can be added."""
+    """A module of document code to which expressions can be added."""
 
     def __init__(self, format):
         self._format = format

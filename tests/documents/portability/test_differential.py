@@ -1,4 +1,4 @@
-"""Everything that author code can call has one outcome under every supported Python, and released code keeps its own.
+"""Tests that every call available to document code has the same outcome on every supported Python, and in released formats.
 
 probes.py generates the calls. Each interpreter reports the attributes and keywords that it has, and all are probed with the
 union, so whatever a Python adds is tried on the others too. New code gets every call under this Python and the newest

@@ -1,4 +1,4 @@
-"""Where Pythons disagree by themselves, new code has one outcome. This needs no second interpreter."""
+"""Tests that new code has a single outcome where Python versions are known to differ. They need no second interpreter."""
 
 import pytest
 

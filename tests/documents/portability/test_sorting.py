@@ -1,4 +1,4 @@
-"""The portable sort gives the order of Python's own wherever that is defined."""
+"""Tests that the portable sort matches Python's own wherever that order is defined."""
 
 import functools
 

@@ -1,4 +1,4 @@
-"""Calls everything that author code can reach with large values, and counts the work that each call does for its steps.
+"""A survey that calls everything reachable from document code with large values, and compares work with steps charged.
 
     python -m tests.documents.prices.survey count [PATTERN]   prints each call that is charged too little, or has no recipe
     python -m tests.documents.prices.survey time [PATTERN]    prints the CPU time of a step for each call, slowest first
@@ -82,7 +82,7 @@ LINTED = lint_rules.ATTRIBUTES.keys() - lint_rules.NEWER_ATTRIBUTES
 
 
 class Call(NamedTuple):
-    """A statement in the operands `a`, `b` and so on, with an expression and a size for each."""
+    """A statement over the operands `a`, `b` and so on, with an expression and a size for each operand."""
 
     statement: str
     operands: tuple[str, ...]
@@ -111,11 +111,11 @@ class Spy:
 
 
 class TooMuchWork(BaseException):
-    """Ends a call that has run more lines than any budget of the test explains."""
+    """An exception that aborts a call that has executed more lines than any budget in the test allows."""
 
 
 class Lab:
-    """Runs calls inside real commands, which are rolled back. It has one document for each size."""
+    """A harness that runs calls inside real commands and rolls them back. It has one document for each size."""
 
     def __init__(self):
         self._stages = {}

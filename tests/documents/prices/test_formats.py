@@ -1,4 +1,4 @@
-"""Code of format 4 pays for what earlier formats got for nothing. Deployed code keeps its outcomes."""
+"""Tests that bundle format 4 charges for operations that were free in earlier formats, whose outcomes stay unchanged."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Every name that an author can call has a recipe, and does work in proportion to its steps. survey.py generates the calls.
+"""Tests that every callable name has a recipe and does work in proportion to its steps. survey.py generates the calls.
 
 CI runs each recipe and a sample of the other calls. Set ALL_SEEDS=1 to run all of them, which takes some minutes.
 """

@@ -1,4 +1,4 @@
-"""Measures the CPU time that a runaway handler gets for its budget: `python -m tests.documents.sandbox.benchmark`.
+"""A benchmark of the CPU time that a runaway handler gets for its budget: `python -m tests.documents.sandbox.benchmark`.
 
 It runs the handlers of `test_budget.py` and prints the slowest first. An outlier is an operation that is charged too few steps.
 """

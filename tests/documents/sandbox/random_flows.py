@@ -1,5 +1,7 @@
-"""Random `async def` functions, and what they come to: as a coroutine of Python, and as a flow that forgets everything at each
-await. As a script it prints what some of them come to, for test_python_versions.py.
+"""A generator of random `async def` functions, which it runs both as Python coroutines and as flows.
+
+A flow is rebuilt from its stored variables at each await. As a script, this module prints sample outcomes for
+test_python_versions.py.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ ERRORS = (ValueError, KeyError, UnboundLocalError)
 
 
 class Writer:
-    """Writes one random function. Its variables are a, b, c and d, and those of its loops."""
+    """A generator of one random function, which uses the variables a, b, c and d, and loop variables."""
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
@@ -169,7 +171,7 @@ class Writer:
 
 
 class Awaited:
-    """Something to wait for: a number and a value."""
+    """An awaitable that carries a number and a value."""
 
     def __init__(self, *said: int) -> None:
         self.said = said
@@ -179,7 +181,7 @@ class Awaited:
 
 
 class Context:
-    """`ctx`. Also answers: with a number, or with an error that is raised at the await."""
+    """A fake `ctx` that also resolves each await, with a number or with an error that is raised there."""
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
@@ -219,7 +221,10 @@ def as_python(source: str, seed: int) -> list[object] | None:
 
 @dataclass
 class Running:
-    """What a flow is while it waits. kept: copies of its variables."""
+    """The state of a suspended flow.
+
+    kept: copies of its variables.
+    """
 
     suspended: bool = False
     number: int = 0
@@ -230,7 +235,7 @@ class Running:
 
 
 class Unset:
-    """Stands for a variable that was not set."""
+    """A placeholder for an unassigned variable."""
 
 
 def as_flow(source: str, seed: int) -> list[object] | str | None:

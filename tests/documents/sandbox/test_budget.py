@@ -1,4 +1,4 @@
-"""Handlers that would run, grow or recurse without end use up their budget, in bounded memory, and change nothing.
+"""Tests that handlers that loop, allocate or recurse without bound exhaust their budget in bounded memory and roll back.
 
 `python -m tests.documents.sandbox.benchmark` measures how much CPU time each of them gets for its budget. The generated test of
 prices is in tests/documents/prices.

@@ -1,4 +1,4 @@
-"""What ended a command stays its end, whatever the handler catches; faults of the process are never an answer."""
+"""Tests that handlers cannot suppress a fault that ends a command, and that process faults never become responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`with` statements: what an `__exit__` may end, and what it may not."""
+"""Tests for `with` statements in handlers: which exceptions `__exit__` may suppress."""
 
 from __future__ import annotations
 

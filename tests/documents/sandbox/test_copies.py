@@ -1,4 +1,4 @@
-"""`copy.deepcopy` of the author's own objects."""
+"""Tests for `copy.deepcopy` of objects whose classes the author defines."""
 
 from __future__ import annotations
 

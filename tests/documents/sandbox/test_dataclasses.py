@@ -1,4 +1,4 @@
-"""Dataclasses and other classes of authors are compared and copied as in Python, whatever its version."""
+"""Tests that dataclasses and other author-defined classes are compared and copied as in Python, on every version."""
 
 from __future__ import annotations
 

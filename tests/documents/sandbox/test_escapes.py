@@ -1,4 +1,4 @@
-"""Ways out that only show when code runs: each ends as a bug of the handler, or gives what a document may know."""
+"""Tests for sandbox escapes that show only at run time: each fails the handler or reveals only permitted information."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The compiler of flows: names of steps, what is kept at each, and what is refused."""
+"""Tests for the flow compiler: segment names, the variables saved at each await, and rejected syntax."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A flow does what the same function does as a coroutine of Python, though it forgets everything at each await."""
+"""Tests that a flow behaves like the same function as a Python coroutine, although it is rebuilt at each await."""
 
 from __future__ import annotations
 

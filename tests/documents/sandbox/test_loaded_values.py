@@ -1,4 +1,4 @@
-"""Author code cannot tell a value that a handler has stored from the same one after a load."""
+"""Tests that document code cannot distinguish a value that it has just stored from the same value after a reload."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Functions of floats give the nearest float, which C's do nearly always."""
+"""Tests that floating-point functions are correctly rounded, which those of the C library almost always are."""
 
 from __future__ import annotations
 

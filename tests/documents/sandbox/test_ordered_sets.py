@@ -1,4 +1,4 @@
-"""What is computed from the keys of dictionaries is in insertion order, as all sets of documents are."""
+"""Tests that set operations on dictionary keys preserve insertion order, like all sets in documents."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""What takes the place of one of Python's functions takes the same arguments: names, order and defaults.
+"""Tests that replacements of Python's functions have the same parameter names, order and defaults.
 
-New replacements are found by themselves. The signatures that count are those of the oldest supported Python.
+New replacements are discovered automatically. The reference signatures are those of the oldest supported Python.
 """
 
 from __future__ import annotations

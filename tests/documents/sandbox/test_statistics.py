@@ -1,4 +1,4 @@
-"""Python's `statistics` in handlers: its numbers are bounded like all others, and the same on every Python."""
+"""Tests for `statistics` in handlers: its numbers have the usual bounds, and its results are the same on every Python."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`sum` adds whole numbers all at once, and the result is that of one addition after the other."""
+"""Tests that the fast path of `sum` for integers gives the same result as sequential addition."""
 
 from __future__ import annotations
 

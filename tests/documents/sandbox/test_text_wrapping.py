@@ -1,4 +1,4 @@
-"""textwrap in documents: the same in every Python, and paid for before memory is used."""
+"""Tests for `textwrap` in documents: it is identical on every Python, and is charged before it allocates memory."""
 
 from __future__ import annotations
 

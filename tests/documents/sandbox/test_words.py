@@ -1,4 +1,4 @@
-"""Messages name functions and types as the author wrote them, not what takes their place, and say what to write."""
+"""Tests that error messages use the author's names for functions and types, not the sandbox's, and suggest a fix."""
 
 from __future__ import annotations
 

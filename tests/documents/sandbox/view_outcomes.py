@@ -1,4 +1,4 @@
-"""Prints what random commands on the document of secrets_model.py come to: run by test_versions.py, in several Pythons."""
+"""A script that prints the outcomes of random commands on secrets_model.py, to compare Python versions."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""A document's state as the code half drives it: one root, one journal, commands with an index and a source of row ids."""
+"""Fixtures that drive document state as the runtime does: one root, one journal, and commands with indexes and row IDs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The patch of a state root, without a class that declares who sees what."""
+"""A helper that computes the patch of a state root without any visibility rules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A fixed history over every type; prints the digest of its dumps and canonical writes. Run in processes of its own."""
+"""A script that runs a fixed history over every state type and prints the digest of its dumps and canonical writes."""
 
 from __future__ import annotations
 

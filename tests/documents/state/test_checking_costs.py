@@ -1,4 +1,4 @@
-"""Immutable values are not copied, but they are looked through when they are stored. That is paid for."""
+"""Tests that storing an immutable value is charged for its validation, although the value is not copied."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Containers where they differ from Python's own, or do what the abstract classes leave open."""
+"""Tests for state containers where they differ from Python's, or where the abstract base classes leave behavior unspecified."""
 
 from __future__ import annotations
 

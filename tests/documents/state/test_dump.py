@@ -1,4 +1,4 @@
-"""Bytes of state: canonical, the same in every process and on every supported Python, and read by later versions."""
+"""Tests that serialized state is canonical, identical across processes and Python versions, and readable by later releases."""
 
 from __future__ import annotations
 

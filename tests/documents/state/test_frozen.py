@@ -1,4 +1,4 @@
-"""Frozen dataclasses, Structs and tuples: converted field by field, stored as leaves, refused when they could change."""
+"""Tests for frozen dataclasses, Structs and tuples: converted field by field, stored as leaves, and rejected if mutable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Handles, undo at awkward moments, and writes that must not happen."""
+"""Tests for handles to state, rollback in edge cases, and forbidden writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Indexed tables answer as a scan would, after every write and every rollback; their order is insertion order."""
+"""Tests that indexed tables return the same rows as a scan, in insertion order, after every write and rollback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A document that ran all along, and one that was loaded from its dump, are the same for every command."""
+"""Tests that a document loaded from its dump executes every command exactly like one that stayed in memory."""
 
 from __future__ import annotations
 

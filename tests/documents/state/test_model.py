@@ -1,4 +1,4 @@
-"""Random commands against plain Python values: the same answers, exact undo, patches that lead from view to view."""
+"""Model-based tests of state against plain Python values: equal results, exact rollback, and correct patches."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""From a JSON Patch to tracked writes: every container, its refusals, and that a difference of two states leads from one to the
-other."""
+"""Tests for applying a JSON Patch as tracked writes: every container type, invalid patches, and diffs between two states."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""JSON Patch in both directions: pointers, what is left out, and patches that do not fit."""
+"""Tests for generating and applying JSON Patches: pointers, omitted operations, and patches that do not apply."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Objects of the state are objects of Python: random programs run on both, and end with the same values.
+"""Tests that random programs give the same values on state objects as on plain Python objects.
 
-Where Python ends with one object in two places, the document refuses, and is what it was before.
+Where Python would alias one object in two places, the document fails the command and rolls back.
 """
 
 from __future__ import annotations

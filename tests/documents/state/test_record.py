@@ -1,4 +1,4 @@
-"""Records as plain values of the author, and as rows of state."""
+"""Tests for records, both as plain values and as rows in the state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Values as JavaScript, Python, phones and spreadsheets write them."""
+"""Tests for the value formats that JavaScript, Python, phones and spreadsheets produce."""
 
 from __future__ import annotations
 

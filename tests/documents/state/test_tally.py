@@ -1,4 +1,4 @@
-"""Tallies: handlers add to them, and so do messages of those whom the policy of `add=` admits."""
+"""Tests for tallies, which are incremented by handlers and by clients that the `add=` policy admits."""
 
 from __future__ import annotations
 

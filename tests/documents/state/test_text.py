@@ -1,4 +1,4 @@
-"""Text: splices, transformation over later splices, and what happens when they are gone."""
+"""Tests for `Text`: splices, their transformation over later splices, and edits whose base is no longer retained."""
 
 from __future__ import annotations
 

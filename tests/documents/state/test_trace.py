@@ -1,4 +1,4 @@
-"""A patch is a function of the committed states at its two ends, and costs what was written."""
+"""Tests that a patch depends only on the two committed states that it connects, and costs in proportion to the writes."""
 
 from __future__ import annotations
 

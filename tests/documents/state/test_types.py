@@ -1,4 +1,4 @@
-"""What may be declared and what is refused, and the three forms of every value."""
+"""Tests for state types: which declarations are allowed, and the three representations of every value."""
 
 from __future__ import annotations
 

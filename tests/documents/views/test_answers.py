@@ -1,4 +1,4 @@
-"""Answers that the runtime composes from the state have nothing that is hidden, whatever the format of the code."""
+"""Tests that responses that the runtime builds from state contain no hidden values, in every bundle format."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The policies of one field share a budget, and those of rows run in slices of steps."""
+"""Tests for policy budgets: the policies of one field share a budget, and row policies run in slices of steps."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Pages of an index are those of a sorted list of all documents, however many shards they come from, and whatever changes."""
+"""Tests that index pages match a sorted list of all documents, for any number of shards and under changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is added up can be taken back and merged: the result depends only on the documents that are counted in the end."""
+"""Tests that aggregate measures can be retracted and merged, so the result depends only on the documents finally counted."""
 
 from __future__ import annotations
 

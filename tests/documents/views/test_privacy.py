@@ -1,4 +1,4 @@
-"""Who sees what, case by case: rows that come and go, windows, fields hidden inside records, arguments, exports."""
+"""Tests for visibility rules: rows that appear and disappear, windows, hidden fields in records, arguments, and exports."""
 
 from __future__ import annotations
 

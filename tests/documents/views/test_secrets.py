@@ -1,5 +1,7 @@
-"""Random commands against a model of who sees what: views are what the model says, patches lead to them, and no byte that
-anybody is sent carries the mark of something that he could see at none of the positions that he was shown.
+"""Model-based tests of visibility under random commands.
+
+Views must match the model, patches must reproduce them, and no viewer may receive a value that was hidden from it at every
+position that it was shown.
 """
 
 from __future__ import annotations

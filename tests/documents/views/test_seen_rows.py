@@ -1,4 +1,4 @@
-"""What is remembered of the rows that a viewer may see is what the policy says now, whatever happens between two looks."""
+"""Tests that the cache of a viewer's visible rows always matches the current policy, whatever changes between reads."""
 
 from __future__ import annotations
 

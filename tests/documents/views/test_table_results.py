@@ -1,4 +1,4 @@
-"""A view, an answer or an export whose type is a Table."""
+"""Tests for views, answers and exports whose type is a Table."""
 
 from __future__ import annotations
 

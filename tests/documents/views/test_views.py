@@ -1,4 +1,4 @@
-"""What viewers see: whole and by patches, always the same, and never more than the policies say."""
+"""Tests that full views and patched views are identical, and never show more than the policies allow."""
 
 from __future__ import annotations
 

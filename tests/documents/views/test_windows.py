@@ -1,4 +1,4 @@
-"""A viewer can ask a window for any place of the table. It stays there while rows come and go."""
+"""Tests that a viewer can move a window to any part of a table, and that it stays there as rows are added and removed."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Auctions whose handlers are in a module of WebAssembly that a test chooses, and the log that each was fed.
+"""Auction documents whose handlers are in a WebAssembly module that the test chooses.
 
-`PUPPET` answers what the command tells it. So a test plays whatever a module might answer.
+`PUPPET` returns the response that the command specifies, so a test can simulate any output of a module.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def bundle(module: str = PUPPET, **changes: Any) -> bytes:
 
 
 class Auction:
-    """One document, and the commands that it gets."""
+    """One auction document, with the log of the commands that it receives."""
 
     def __init__(self, module: str = PUPPET, settings: Settings | None = None, **changes: Any) -> None:
         self.program = BundleLoader(settings).load(bundle(module, **changes))

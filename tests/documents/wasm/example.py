@@ -1,9 +1,10 @@
-"""Documents in other languages with their modules: the auction of docs/authoring/wasm.md, library.c and its like, tictactoe,
-and what `moot new --lang` writes.
+"""Example documents in other languages, with their WebAssembly modules.
 
-Most tests need no compiler, because small modules are kept. Each names the source that it was built from. After a change of the
-page, of a source or of a guest library, build them again: `python -m tests.documents.wasm.example`. This needs the compilers of
-C, AssemblyScript and Rust. Modules with an interpreter are large, so tests build them: see `built`.
+They include the auction of docs/authoring/wasm.md, library.c and its ports, tictactoe, and the output of `moot new --lang`.
+
+Most tests need no compiler, because small modules are committed, each with a reference to its source. After a change to the
+page, a source or a guest library, rebuild them with `python -m tests.documents.wasm.example`, which needs the C, AssemblyScript
+and Rust compilers. Modules that embed an interpreter are large, so the tests build them: see `built`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a module answers is checked like what a handler in Python does. Whatever does not fit changes nothing."""
+"""Tests that a module's output is validated like the effects of a Python handler, and that invalid output changes nothing."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Documents in other languages: those that are kept are what their sources say, and the guest libraries read and
-write like the host.
-"""
+"""Tests that the committed example modules match their sources, and that guest libraries encode data as the host does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A manifest that does not fit is refused as a whole, with the line of everything that is wrong."""
+"""Tests that an invalid manifest is rejected as a whole, with the line of every error."""
 
 from __future__ import annotations
 

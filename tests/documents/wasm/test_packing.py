@@ -1,4 +1,4 @@
-"""Large modules are compressed in a bundle, and what is unpacked there is limited."""
+"""Tests for the compression of large modules in a bundle, and for the limit on their decompressed size."""
 
 from __future__ import annotations
 

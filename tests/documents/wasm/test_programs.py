@@ -1,4 +1,4 @@
-"""Documents whose module is a program in JavaScript: what it is asked, what it may read, and what it pays."""
+"""Tests for documents whose module is a JavaScript program: its requests, its access to state, and its cost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Places in generated files lead to the author's."""
+"""Tests that source maps translate locations in generated files to the author's files."""
 
 from __future__ import annotations
 

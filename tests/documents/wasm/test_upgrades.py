@@ -1,4 +1,4 @@
-"""What a module does when a document gets its code. tests/core/test_languages.py changes the language of one in use."""
+"""Tests for a module's upgrade hook. tests/core/test_languages.py changes the language of a document in use."""
 
 from __future__ import annotations
 

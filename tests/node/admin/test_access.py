@@ -1,4 +1,4 @@
-"""How operators manage access to a secure cluster: the node asks the system document, and signs what it decided."""
+"""Tests for access management in a secure cluster: the node submits each change to the system document and signs the result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Payments for spaces, in a real cluster."""
+"""Tests for funding the balances of spaces in a real cluster."""
 
 from __future__ import annotations
 

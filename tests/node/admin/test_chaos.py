@@ -1,4 +1,4 @@
-"""A node fails on purpose only as far as its operators allow it."""
+"""Tests that a node injects only the faults that its operators allow."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A checkpoint by hand."""
+"""Tests for manually triggered checkpoints."""
 
 from __future__ import annotations
 

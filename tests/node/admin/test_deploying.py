@@ -1,4 +1,4 @@
-"""Deploying to a real cluster, and code of this release in a cluster that the last one began."""
+"""Tests for deployments to a real cluster, including current code in a cluster that the previous release created."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is refused of operators' requests for one document before a shard hears of them."""
+"""Tests for the validation of admin requests for one document before they reach a shard."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes of a node's standing: when it has another one already, and when it may be removed."""
+"""Tests for changes of a node's membership state: conflicting transitions, and when a node may be removed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A deployment that drops what documents hold, and bringing that back, in a real cluster."""
+"""Tests for deployments that drop stored fields in a real cluster, and for restoring the dropped values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which replicas a node lists as halted, and what it tells of documents that differ."""
+"""Tests for how a node reports halted replicas and diverged documents."""
 
 from __future__ import annotations
 

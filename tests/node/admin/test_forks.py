@@ -1,4 +1,4 @@
-"""A node that is asked for a fork says "never deployed" only when the system shard says so."""
+"""Tests that a fork fails with "never deployed" only after the system shard has confirmed it."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Calls to the leader of a shard: what travels between nodes, and which node answers.
+"""Tests for admin calls to a shard's leader: their wire format, and which node responds.
 
-`leader_messages.txt` holds requests and responses as the first release that has them sends them: method, request and response
-on a line each.
+`leader_messages.txt` holds each call as the release that introduced it encodes it: the method, the request and the response,
+each on its own line.
 """
 
 from __future__ import annotations

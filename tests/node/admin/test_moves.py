@@ -1,4 +1,4 @@
-"""What operators do with replicas and leaders. Moves themselves are in tests/core/placement."""
+"""Tests for the admin calls that move replicas and leadership. tests/core/placement tests the moves themselves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls that are passed on to the node that they name."""
+"""Tests for admin calls that are forwarded to the node that they name."""
 
 from __future__ import annotations
 

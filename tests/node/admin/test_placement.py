@@ -1,4 +1,4 @@
-"""How operators freeze shards."""
+"""Tests for the admin calls that freeze the placement of shards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""GetStatus says who keeps a node busy, to operators only."""
+"""Tests that GetStatus reports the sources of a node's load, and only to operators."""
 
 from __future__ import annotations
 

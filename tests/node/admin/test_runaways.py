@@ -1,4 +1,4 @@
-"""What an operator sees of parked and frozen documents, and how a parked command is isolated."""
+"""Tests for how parked and frozen documents are reported to operators, and how a parked command is isolated."""
 
 import asyncio
 

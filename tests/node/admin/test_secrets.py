@@ -1,4 +1,4 @@
-"""Replacing the secrets locks nobody out, as far as the node that is asked can tell."""
+"""Tests that rotating the secrets locks out no node, as far as the node that handles the request can determine."""
 
 from __future__ import annotations
 

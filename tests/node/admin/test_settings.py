@@ -1,4 +1,4 @@
-"""Settings of a space wait until no node of release 0.1 can come back: it would not know them."""
+"""Tests that space settings are blocked until no node of release 0.1, which does not support them, can rejoin."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node answers about the health of its cluster."""
+"""Tests for a node's report on the health of its cluster."""
 
 from __future__ import annotations
 

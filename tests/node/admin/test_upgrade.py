@@ -1,4 +1,4 @@
-"""Finishing an upgrade without a deployment."""
+"""Tests for finalizing a cluster upgrade without a deployment."""
 
 from __future__ import annotations
 

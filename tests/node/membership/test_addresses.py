@@ -1,4 +1,4 @@
-"""Under which addresses nodes and clients reach a node."""
+"""Tests for the addresses that a node advertises to peers and clients."""
 
 from __future__ import annotations
 

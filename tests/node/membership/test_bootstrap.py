@@ -1,4 +1,4 @@
-"""How a node finds its cluster when it starts, and goes on as the same node after a start that was interrupted.
+"""Tests for how a node finds its cluster at startup, and keeps its identity after an interrupted start.
 
 The cluster is one real node in this process. Of the nodes that join it, only `bootstrap` runs.
 """

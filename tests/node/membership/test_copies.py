@@ -1,4 +1,4 @@
-"""A data directory is copied, as when a virtual machine is cloned, and both copies are started."""
+"""Tests for starting two copies of one data directory, as happens when a virtual machine is cloned."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes of a secure cluster: where they get their secrets, who may join, and who is refused.
+"""Tests for node credentials in a secure cluster: how nodes obtain secrets, and which nodes may join.
 
 The cluster is one real node in this process. Of most nodes that join it, only `bootstrap` runs.
 """

@@ -1,4 +1,7 @@
-"""A damaged block in a table file. The store opens all the same, so the node ended at the same block after each start."""
+"""Tests for a corrupt block in a table file.
+
+The store still opens, so the node must avoid crashing at that block on every start.
+"""
 
 from __future__ import annotations
 

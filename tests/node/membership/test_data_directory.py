@@ -1,4 +1,4 @@
-"""A node's data directory: whose it is, and what becomes of it when its store is damaged as a whole."""
+"""Tests for a node's data directory: its identity, and its handling when the whole store is corrupt."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A replacement of the secrets meets a crash, a recovery or a node that is away. It locks nobody out, and is no empty word."""
+"""Tests that secret rotation takes effect and locks out no node despite a crash, a recovery or an offline node."""
 
 from __future__ import annotations
 

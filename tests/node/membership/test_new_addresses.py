@@ -1,6 +1,6 @@
-"""All nodes of a cluster come back at new addresses: another network, restored machines, new pods.
+"""Tests for restarting all nodes at new addresses, as with another network, restored machines or new pods.
 
-No address is registered without a leader, and there is no leader before the nodes find each other.
+Registering an address requires a leader, and electing a leader requires that the nodes find each other first.
 """
 
 from __future__ import annotations

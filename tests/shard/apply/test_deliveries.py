@@ -1,4 +1,4 @@
-"""What documents send each other, as commands in the log. How it works in a cluster is in tests/core/clients/test_sends.py."""
+"""Tests for applying messages between documents as log commands. tests/core/clients/test_sends.py covers whole clusters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Erased documents: nothing of what they held stays in what a replica stores."""
+"""Tests that a replica stores nothing of an erased document's contents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Events for viewers: they are bounded, and come only from the document's present instance."""
+"""Tests that events for viewers are bounded and come only from the document's current instance."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A heal raises the epoch of replicas with the majority's chain, and changes nothing else."""
+"""Tests that a heal raises the epoch of replicas that have the majority's hash chain, and changes nothing else."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table of kinds of commands, and documents that lack the part for some of them."""
+"""Tests for the table of command kinds, and for documents that do not support some of them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How many sessions a document remembers, which the semantics of the log decide."""
+"""Tests for how many sessions a document retains, which depends on the log's semantics version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shelving takes a document only as the pack has it, and bringing it back never replaces anything newer."""
+"""Tests that offloading removes a document only if it matches the pack, and that reloading never overwrites newer state."""
 
 from __future__ import annotations
 

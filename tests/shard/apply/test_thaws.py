@@ -1,4 +1,4 @@
-"""A thaw in the middle of an entry: what follows it is judged by the record that was taken over."""
+"""Tests that commands that follow a thaw in the same entry are validated against the adopted checkpoint."""
 
 from __future__ import annotations
 

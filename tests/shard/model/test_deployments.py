@@ -1,4 +1,4 @@
-"""Deployments and their plans decide which code a document gets next."""
+"""Tests for how deployments and their plans determine a document's next code version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sums over what apply did are equal for replicas that did the same, wherever each began to count."""
+"""Tests that replicas that applied the same commands have equal digests, wherever each started counting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A document's record and chain: equal histories give equal bytes, any difference in the past shows."""
+"""Tests for a document's checkpoint and hash chain: equal histories give equal bytes, and any past difference is visible."""
 
 from __future__ import annotations
 

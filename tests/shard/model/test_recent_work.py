@@ -1,4 +1,4 @@
-"""A node knows whose work took its time in the last seconds, and forgets what is older."""
+"""Tests that a node attributes its recent CPU time to the work that used it, and discards older data."""
 
 from __future__ import annotations
 

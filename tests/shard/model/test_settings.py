@@ -1,4 +1,4 @@
-"""What owners may set for a space, as people write it."""
+"""Tests for the parsing and validation of space settings."""
 
 from __future__ import annotations
 

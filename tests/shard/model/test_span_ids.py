@@ -1,4 +1,4 @@
-"""Different steps of a trace have different spans."""
+"""Tests that different steps of a trace get different span IDs."""
 
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.raft.effects import Ticket

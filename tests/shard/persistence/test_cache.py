@@ -1,4 +1,4 @@
-"""When records are written, and what stays in memory."""
+"""Tests for the document cache: when checkpoints are written, and which documents stay in memory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""History that a replica gets from others: what is erased stays away, whichever of them has erased it first."""
+"""Tests that history fetched from other replicas never restores erased data, whichever replica erased it first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The record that old history leaves behind: it is there when a document is used again, and gone when its past is erased."""
+"""Tests for the checkpoint that replaces truncated history: it exists when a document is reused, and is deleted on erasure."""
 
 from __future__ import annotations
 

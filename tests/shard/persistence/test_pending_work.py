@@ -1,4 +1,4 @@
-"""A leader comes to every document for which something waits, in parts."""
+"""Tests that a leader's incremental scan visits every document that has pending work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a new shard gets of documents that change while they are copied."""
+"""Tests for what a new shard receives of documents that change while a split copies them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which commands are proposed next, and which are refused, when more arrive than a leader can apply."""
+"""Tests for admission control: which commands are proposed next and which are rejected when a leader is overloaded."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which operations are refused before they are logged, and what an entry contains."""
+"""Tests for the batcher: which operations are rejected before they are logged, and what an entry contains."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Which senders a document forgets. Whether that is safe is in tests/shard/test_delivery_model.py."""
+"""Tests for which senders are evicted from a document's deduplication table.
+
+tests/shard/test_delivery_model.py checks that eviction is safe.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""For which documents a leader brings messages. How it does that in a cluster is in tests/core/clients/test_sends.py."""
+"""Tests for which documents' outboxes a leader delivers. tests/core/clients/test_sends.py covers whole clusters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a document had or emitted while a gate or a policy was closed to somebody never reaches this viewer."""
+"""Tests that a viewer never receives state or events from a period in which a gate or policy denied it access."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many viewers at one node are sent a change once, and only as long as all of them may see the same."""
+"""Tests for watch groups: the viewers at one node share one delta, but only while they may all see the same view."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Viewers of a class share one patch, get rising positions, and never see what only others may see."""
+"""Tests that viewers with equal visibility share one patch, get increasing positions, and never see others' private data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What shards ask each other about items: see cluster/shard/reads/items.py."""
+"""Tests for queries between shards about items; see cluster/shard/reads/items.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Questions wait where their answer may change, and only the newest of each stream."""
+"""Tests that live queries are registered where their results may change, and that only each stream's newest is kept."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Viewers are told which code a document runs, when that is news for them: pages compare it with their own."""
+"""Tests that viewers are notified of a document's code initially and when it changes, so that pages can compare versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What connections show each other: from any revision, a patch leads to the present values."""
+"""Tests for presence: a patch from any revision yields the current values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads, listings, and reads that wait until leadership is confirmed."""
+"""Tests for reads, listings, and reads that wait for leadership confirmation."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""Viewers of one class share their view, also if a policy reads other fields for each of them: whoever loses a field is sent
-nothing more of it, and whoever gains one gets it.
+"""Tests for views shared by viewers with equal visibility, even if a policy reads different fields for each.
+
+A viewer that loses access to a field gets no more updates for it, and one that gains access receives it.
 """
 
 from __future__ import annotations

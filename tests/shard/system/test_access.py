@@ -1,4 +1,4 @@
-"""Keys of nodes, roles and invitations, as the system document decides them."""
+"""Tests for node keys, roles and invitations in the system document."""
 
 from __future__ import annotations
 

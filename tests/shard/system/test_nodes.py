@@ -1,4 +1,4 @@
-"""Nodes and settings of placement in the system document."""
+"""Tests for nodes and placement settings in the system document."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The document of shard 0, and what every node learns from it."""
+"""Tests for the system document of shard 0, and for the cluster metadata that nodes derive from it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a live run concludes from a document's log. The logs here come from `simulate()`."""
+"""Tests for the checks that a live chaos run performs on a document's log. The logs come from `simulate()`."""
 
 from __future__ import annotations
 

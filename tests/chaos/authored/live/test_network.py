@@ -1,4 +1,4 @@
-"""The network between the nodes of a live run, without nodes: what links do, and that a cut has a direction."""
+"""Tests for the fault-injecting network of a live chaos run, including one-way partitions. No nodes are started."""
 
 from __future__ import annotations
 

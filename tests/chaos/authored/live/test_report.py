@@ -1,4 +1,4 @@
-"""The report of a live run: that it names what broke, that its axis is right, and that no text in it becomes markup."""
+"""Tests for the report of a live chaos run: the failures that it lists, its time axis, and the escaping of markup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Chaos tests against real processes: what they find, and that nothing is left of them."""
+"""Tests for chaos runs against real processes: bug detection and cleanup."""
 
 from __future__ import annotations
 

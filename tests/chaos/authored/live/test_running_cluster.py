@@ -1,4 +1,4 @@
-"""Faults in a cluster that runs already, without one: what it is asked, and when it counts as healthy again."""
+"""Tests for fault injection into an existing cluster: the requests and the health check. No cluster is started."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The schedule of a live run: drawn, written, read, and refused with the place of the mistake."""
+"""Tests for the fault schedule of a live chaos run: generation, serialization, and the locations of parse errors."""
 
 from __future__ import annotations
 
