@@ -526,7 +526,7 @@ class Node:
         reason = error.reason if isinstance(error, ClusterError) else type(error).__name__
         _log.critical(
             "node %(node)s is stopping after a fatal error: %(reason)s: %(why)s",
-            log_event("node_failed", reason=reason, node=self.node, why=error),
+            log_event("node_failed", reason=reason, node=self.node, why=getattr(error, "message", error)),
             exc_info=error,
         )
         note_failure(Path(self.config.data_dir), error)

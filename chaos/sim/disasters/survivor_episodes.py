@@ -134,6 +134,17 @@ async def unregistered_survivor(stage: Stage) -> None:
     stage.destroy(N1, N2, N3)
 
 
+async def unregistered_survivor_overtaken(stage: Stage) -> None:
+    """An unregistered survivor recovers the system shard. Nodes join before the recovery is recorded, and are destroyed."""
+    machines = stage.world.machines
+    await unregistered_survivor(stage)
+    await stage.interrupt_recovery(SYSTEM_SHARD, N1, N2, N3)
+    metadata = stage.world.nodes[N4].core.metadata
+    while any(each.node == N4 for each in metadata.current.nodes) and len(machines.existing) < 4:
+        await machines.add()  # each join raises the version, until the recovered metadata replaces the survivor's copy
+    stage.destroy(*[node.name for node in machines.existing if node.name != N4])
+
+
 async def source_lost_beside_halted(stage: Stage) -> None:
     """The other survivor has halted at a command. The source is destroyed as soon as that replica is removed."""
     await stage.elect(FIRST, N3)

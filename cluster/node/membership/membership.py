@@ -24,7 +24,7 @@ from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, IdentityFenced, NodeRemoved, Unavailable
 from cluster.gossip.core import Gossip
 from cluster.gossip.messages import Address, Load, State, Tags
-from cluster.ids import NodeId
+from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.logs import log_event
 from cluster.node.membership.bootstrap import Introduce, configured_node, named_addresses
 from cluster.node.membership.join_server import initial_registration, register_message, wall_ms
@@ -160,7 +160,7 @@ class Membership:
         if self._introduced and own is not None and (own.host, own.peer_port) != own_address:
             self._introduced = False  # a copy of this node's directory registered another address; see `copies`
             self._barred.set()
-        if self._lacks_secrets:
+        if self._lacks_secrets or self._must_register_itself:
             self._barred.set()
         others, distrusted = [each for each in nodes if each.node != self._core.node], access.distrusted
         for each in others:
@@ -217,7 +217,9 @@ class Membership:
             others = self._others
             if self._secrets is not None and self._lacks_secrets:
                 self._secrets.take_own(self._wanted)
-            if not others:
+            if self._must_register_itself:
+                self._introduced = await self._register_alone(register)
+            elif not others:
                 self._introduced = (self._introduced and self._announced) or await self._register_alone(register)
             elif self._barred_by:
                 barring = [each for each in others if each.node in self._barred_by]
@@ -238,6 +240,15 @@ class Membership:
         """The nodes to which this one introduces itself."""
         left_out = {self._core.node, *self._core.metadata.current.access.distrusted}
         return [each for each in self.nodes if each.belongs and each.node not in left_out]
+
+    @property
+    def _must_register_itself(self) -> bool:
+        """Whether this node leads the system shard but is not in its registry, which was recovered from before the node joined.
+
+        The registered peers may all be lost, so the node cannot rely on them to register it.
+        """
+        system = self._core.replicas.get(SYSTEM_SHARD)
+        return bool(self.nodes) and system is not None and system.leads and registry.find(self.nodes, self._core.node) is None
 
     @property
     def _wanted(self) -> SecretsInForce:
