@@ -1,12 +1,13 @@
-"""Measures what it takes to ask for an aggregate over many documents, and whether the answer is right.
+"""Measures the latency of aggregate queries over many documents, and verifies the result.
 
-There are three real nodes. Documents are created, each gets a number, and an aggregate of all of them is asked for: at first
-the leaders must count, then they know. While numbers go on to change, a shard is split and a node is killed (kill -9). In the
-end each document is read by itself, and what was told must be what they have together.
+The benchmark creates documents on three real nodes, stores a number in each, and queries an aggregate of all of them. The first
+query makes the leaders scan their documents; later queries use the maintained totals. While the numbers keep changing, a shard
+is split and a node is killed (kill -9). Finally, every document is read individually and the sum is compared with the
+aggregate.
 
-first_ms          the first question: all documents are counted
-p50_ms, p99_ms    later questions, one after the other, while documents change
-longest_ms        the longest of them: during the split, or when the node was killed
+first_ms          the latency of the first query, which scans all documents
+p50_ms, p99_ms    the latency of later, sequential queries while documents change
+longest_ms        the slowest of those queries, usually during the split or the kill
 """
 
 from __future__ import annotations
@@ -31,11 +32,11 @@ AGGREGATE: Final = "Scores"
 IN_FLIGHT: Final = 512
 PATIENT: Final = Settings(operation_timeout_ms=120_000, reply_timeout_ms=30_000)
 CHANGED: Final = 100
-"""Documents that go on to change while the aggregate is asked for."""
+"""The number of documents that keep changing during the queries."""
 
 
 async def bench_aggregate(folder: Path, say: Say, *, documents: int, shards: int, seconds: float) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. Raises RunFailed if an answer is wrong."""
+    """Run the benchmark in an empty directory. Raises RunFailed if the aggregate is wrong."""
     async with LiveCluster(folder / "moot", NODES, shards=shards) as live:
         await live.deploy(SPACE, Path(score.__file__))
         async with live.client(*live.nodes[1:], settings=PATIENT) as client:
@@ -68,7 +69,7 @@ async def _create(client: Client, number: int) -> None:
 
 
 async def _each(count: int, act: Callable[[int], Any]) -> None:
-    """Do something with each number, many at a time."""
+    """Call `act` for each number in `range(count)`, with IN_FLIGHT concurrent calls."""
     numbers = iter(range(count))
 
     async def work() -> None:
@@ -79,7 +80,7 @@ async def _each(count: int, act: Callable[[int], Any]) -> None:
 
 
 async def _disturbed(live: LiveCluster, client: Client, documents: int, seconds: float, say: Say) -> list[float]:
-    """Ask again and again while documents change, a shard is split and a node is killed. Returns how long each answer took."""
+    """Query repeatedly while documents change, a shard is split and a node is killed. Returns the latencies."""
 
     async def change() -> None:
         number = documents
@@ -111,7 +112,7 @@ async def _disturbed(live: LiveCluster, client: Client, documents: int, seconds:
 
 
 async def _compare(client: Client, documents: int) -> None:
-    """Raise RunFailed unless the aggregate is what all documents have together."""
+    """Raise RunFailed unless the aggregate matches the individual documents."""
     numbers = [0] * documents
 
     async def read(number: int) -> None:
@@ -121,7 +122,7 @@ async def _compare(client: Client, documents: int) -> None:
         before = await client.aggregate(SPACE, AGGREGATE)
         await _each(documents, read)
         told = await client.aggregate(SPACE, AGGREGATE)
-        if told == before:  # a message that was on its way when the changes ended has arrived
+        if told == before:  # no in-flight message was applied during the reads
             break
     if (told.documents, told.value["total"]) != (documents, sum(numbers)) or not _has_best(told, numbers):
         raise RunFailed(f"{documents} documents have {sum(numbers)} together, and {told} was told")

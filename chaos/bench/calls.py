@@ -1,6 +1,6 @@
-"""Single gRPC calls by h2load, as etcd is loaded: to a node of Moot, and to the smallest server that `grpc.aio` can make.
+"""Benchmarks unary gRPC calls with h2load, as for etcd, against a Moot node and against a minimal `grpc.aio` echo server.
 
-`python -m chaos.bench.calls` is that server. It echoes, prints its port, and ends when its standard input does.
+`python -m chaos.bench.calls` runs the echo server. It prints its port and exits when its standard input closes.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def load_moot(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
 
 
 def load_echo(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
-    """The same load to the echo."""
+    """Apply the same load as `load_moot` to the echo server."""
     request = payload()
     requests = h2load.requests_for(seconds, port, ECHO, request, Shape.of(in_flight), METADATA)
     return asdict(h2load.run(port, ECHO, request, Shape.of(in_flight), requests))
@@ -56,7 +56,7 @@ def load_echo(port: int, in_flight: int, seconds: float) -> dict[str, Any]:
 
 @contextmanager
 def echo_server() -> Iterator[int]:
-    """The port of the echo, which is a process of its own while the `with` block runs."""
+    """Run the echo server as a subprocess for the duration of a `with` block, and yield its port."""
     process = subprocess.Popen([sys.executable, "-m", "chaos.bench.calls"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     assert process.stdout is not None
     try:

@@ -1,9 +1,9 @@
-"""Compares msgspec arrays with protobuf messages: the time to encode and decode a frame of operations. Prints one table.
+"""Compares the time to encode and decode a frame of operations with msgspec arrays and with protobuf. Prints one table.
 
     python -m chaos.bench.codec
 
-Decision record 0002 uses these results. A frame has 256 sends of 100 bytes each. Decoding includes making the objects that a
-node works with, for both formats.
+Decision record 0002 uses these results. A frame holds 256 sends of 100 bytes each. For both formats, decoding includes
+constructing the node's internal objects.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def read_protobuf(frame: bytes) -> list[Operation]:
 
 
 def microseconds(work: Callable[[], object], operations: int, loops: int) -> float:
-    """Time per operation, best of several runs. Other processes disturb the best run least."""
+    """Return the time per operation in the fastest of several runs, which is the least affected by other processes."""
     return min(timeit.repeat(work, number=loops, repeat=REPEATS)) / loops / operations * 1e6
 
 

@@ -1,8 +1,7 @@
-"""Measures what many users of one process cost: with a connection each, with a stream each over those of one client, and over
-one stream.
+"""Measures the cost of serving many users from one client process: with a connection each, a stream each, or one shared stream.
 
-All users send a message at the same moment, again and again. `python -m chaos.bench.crowd` is the process that has them. It
-reads a `Job` as JSON from stdin, and prints a `Report` as JSON.
+In each round, all users send a message simultaneously. `python -m chaos.bench.crowd` is the load generator. It reads a `Job` as
+JSON from stdin and prints a `Report` as JSON.
 """
 
 from __future__ import annotations
@@ -35,12 +34,16 @@ WAYS: Final = {
     "acting_as": "one client, one stream for all",
 }
 FRIENDS: Final = 1_000
-"""So many users share a document. It remembers few more sessions, and the messages of others would be sent twice."""
+"""The number of users per document. It fits in a document's session table; with more users, messages would be sent twice."""
 
 
 @dataclass(slots=True)
 class Job:
-    """way: of `WAYS`. pids: the processes of the nodes."""
+    """The parameters of one run of the many-users load generator.
+
+    way: the multiplexing mode, a key of `WAYS`.
+    pids: the process IDs of the nodes.
+    """
 
     way: str
     addresses: list[str]
@@ -51,10 +54,15 @@ class Job:
 
 @dataclass(slots=True)
 class Report:
-    """Figures for each user, with the first message, and for each later message.
+    """The result of one run of the many-users load generator.
 
-    sockets: how many were opened. ready_s: until all users had come, and had an answer. longest_s: the longest wait for an
-    answer after that. unanswered: messages that failed.
+    sockets: the number of sockets opened.
+    ready_s: the time until all users had connected and received their first response.
+    kb: the client's memory per user.
+    new_client_ms, new_nodes_ms: the CPU time per user to connect and send the first message.
+    client_us, nodes_us: the CPU time per later message.
+    longest_s: the highest latency of a later message.
+    unanswered: the number of messages that failed.
     """
 
     sockets: int
@@ -69,7 +77,7 @@ class Report:
 
 
 async def bench_crowd(folder: Path, say: Say, *, users: int, rounds: int) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. Returns a report for each way."""
+    """Run the benchmark in an empty directory. Returns a report for each multiplexing mode."""
     found: dict[str, Any] = {"users": users, "rounds": rounds}
     async with LiveCluster(folder, 3) as live:
         await live.deploy(SPACE, example(SPACE))
@@ -81,12 +89,12 @@ async def bench_crowd(folder: Path, say: Say, *, users: int, rounds: int) -> dic
 
 
 async def run(job: Job) -> Report:
-    """Let all users come, and send."""
+    """Connect all users and send their messages."""
     own = psutil.Process()
     nodes = [psutil.Process(pid) for pid in job.pids.values()]
     documents = [f"{job.way}-{number}" for number in range(1 + job.users // FRIENDS)]
     async with AsyncExitStack() as stack:
-        if job.way == "streams":  # as with gateways that do not take users together
+        if job.way == "streams":  # emulate gateways that cannot multiplex users on one stream
             stack.enter_context(patch.object(UserConnection, "_call_over", Connection._call_over))
         boss = await stack.enter_async_context(connect(*job.addresses, principal="boss@bench"))
         for key in documents:
@@ -112,7 +120,7 @@ async def run(job: Job) -> Report:
             waits.append(time.perf_counter() - began_s)
 
         async def cost(work: Any) -> tuple[float, float]:
-            """CPU seconds of this process and of the nodes."""
+            """Await `work`, and return the CPU seconds that this process and the nodes used."""
             before = cpu_s(own), cpu_s(*nodes)
             await work
             return cpu_s(own) - before[0], cpu_s(*nodes) - before[1]

@@ -1,12 +1,12 @@
-"""Benchmarks etcd, to compare Moot with it: three members on this machine, with fsync, through their native gRPC API.
+"""Benchmarks etcd as a baseline for Moot: three local members with fsync, accessed through the native gRPC API.
 
     python -m chaos.bench.etcd --in-flight 1 256 1000 --seconds 5
 
-Each run puts one key over and over at the leader. etcd counts the puts of a key (`version`). A run is valid only if that count
-rose by exactly the number of requests.
+Each run repeatedly puts one key at the leader. etcd counts the puts of a key in its `version`, and a run is valid only if that
+count increased by exactly the number of requests.
 
-Needs Debian's etcd-server and nghttp2-client. The members use the default settings, except for addresses and directories. etcd
-3.4 cannot turn fsync off.
+Requires Debian's etcd-server and nghttp2-client. The members use the default settings, except for addresses and directories.
+etcd 3.4 cannot disable fsync.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ CALL_TIMEOUT_S = 5
 
 
 class EtcdFailed(RunFailed):
-    """etcd did not become healthy, or what it stored is not what was sent."""
+    """An error for an etcd cluster that did not become healthy, or that did not apply exactly the requests sent."""
 
 
 def varint(value: int) -> bytes:
@@ -123,7 +123,7 @@ def message(fields: dict[int, list[int | bytes]], field: int) -> dict[int, list[
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One etcd process of the cluster."""
+    """One member process of the local etcd cluster."""
 
     name: str
     client_port: int
@@ -145,7 +145,7 @@ class Member:
         return number(message(self.call(STATUS, b""), 1), 2)
 
     def state(self) -> tuple[int, int]:
-        """The id of the leader that it knows (0: none), and its last log index. StatusResponse: leader = 4, raftIndex = 5."""
+        """Return the leader's ID (0 if unknown) and the last log index. StatusResponse: leader = 4, raftIndex = 5."""
         status = self.call(STATUS, b"")
         return number(status, 4), number(status, 5)
 
@@ -160,7 +160,11 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class EtcdResult:
-    """One valid run. verified: puts that etcd counted. server_cpu_s: CPU time of all three members during the run."""
+    """The result of one valid etcd benchmark run.
+
+    verified: the number of puts that etcd counted.
+    server_cpu_s: the CPU time of all three members during the run.
+    """
 
     method: str
     value_bytes: int
@@ -174,7 +178,7 @@ class EtcdResult:
 
 
 def command_of(program: str, folder: Path, ports: Sequence[Sequence[int]], place: int) -> list[str]:
-    """What starts one member. ports: of each member, for clients and for peers."""
+    """Return the command line of member number `place`. `ports` holds each member's client and peer port."""
     client, peer = (f"http://127.0.0.1:{port}" for port in ports[place])
     initial = ",".join(f"etcd{each}=http://127.0.0.1:{port}" for each, (_, port) in enumerate(ports))
     return [
@@ -191,10 +195,10 @@ def command_of(program: str, folder: Path, ports: Sequence[Sequence[int]], place
 
 
 class EtcdCluster:
-    """Three members with data in one folder. Entering starts them and waits until they are healthy; leaving stops them."""
+    """A local three-member etcd cluster. Entering starts it and waits until it is healthy; leaving kills it."""
 
     def __init__(self, folder: Path, *, loaded: bool = True) -> None:
-        """folder: an existing directory. loaded: whether `put` will be used, which needs h2load.
+        """Prepare a cluster in the existing directory `folder`. Set `loaded` if `put` will be used, which requires h2load.
 
         Raises ToolMissing if a program is not installed.
         """
@@ -230,7 +234,7 @@ class EtcdCluster:
             raise
 
     def restart(self, place: int) -> None:
-        """Start a member again whose process has ended. It keeps its data."""
+        """Restart a member whose process has exited. It keeps its data."""
         assert self.members[place].process.poll() is not None, "it still runs"
         self.members[place] = self._spawn(place)
 
@@ -258,7 +262,7 @@ class EtcdCluster:
         raise EtcdFailed(f"no healthy leader within {HEALTHY_WITHIN_S} s; logs are in {self._folder}")
 
     def leader(self) -> Member:
-        """The member that says that it leads. Raises EtcdFailed if there is none."""
+        """Return the member that reports itself as the leader. Raises EtcdFailed if there is none."""
         for member in self.members:
             if member.is_leader():
                 return member

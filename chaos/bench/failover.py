@@ -1,14 +1,14 @@
-"""Measures how long writes pause when a leader is killed, paused or transferred. etcd can be measured in the same way.
+"""Measures write unavailability when a leader is killed, paused or transferred. The same method can be applied to etcd.
 
-Small writes are sent at a fixed rate to the members that do not lead. Each is sent once and does not wait for the one before,
-so retries of a client have no influence on the result. There are three real members with one Raft group, and fsync is on.
+The cluster has three real members with one Raft group and fsync enabled. An open-loop client sends small writes to the
+followers at a fixed rate. Each write is sent only once, so client retries do not affect the result.
 
-gap       the longest time without an acknowledged write, from the event until writes flow again
-kill      SIGKILL to the leader at a random moment; it is started again afterwards
-pause     SIGSTOP to the leader, and SIGCONT after some seconds
+gap       the longest time without an acknowledged write, from the event until writes are steady again
+kill      SIGKILL to the leader at a random moment, followed by a restart
+pause     SIGSTOP to the leader, and SIGCONT after a few seconds
 transfer  a planned leadership transfer
 
-At the end the number of applied writes is checked: all acknowledged writes must be there, and not more than were sent.
+At the end, the number of applied writes must be at least the number acknowledged and at most the number sent.
 """
 
 from __future__ import annotations
@@ -43,17 +43,20 @@ WRITE_TIMEOUT_S: Final = 10.0
 WRITES_OPEN_MAX: Final = 4096
 PAUSE_S: Final = 3.0
 FLOWING_S: Final = 1.0
-"""Writes flow again when there was no gap longer than FLOWING_GAP_S for this long."""
+"""Writes count as steady once no gap has exceeded FLOWING_GAP_S for this long."""
 FLOWING_GAP_S: Final = 0.1
 RECOVER_TIMEOUT_S: Final = 60.0
 PHASE_S_MAX: Final = 0.5
-"""The longest random delay before an event, so that events fall into all phases of heartbeats."""
+"""The maximum random delay before an event, so that events cover all phases of the heartbeat interval."""
 
 Write = Callable[[], Awaitable[Any]]
 
 
 class Contender(Protocol):
-    """A cluster of three members that is measured: 0, 1 and 2. writes: for each of them, what sends it one write."""
+    """The interface to a three-member cluster, Moot or etcd, in the failover benchmark. Members are numbered 0 to 2.
+
+    writes: for each member, a function that sends one write to it.
+    """
 
     name: str
     writes: list[Write]
@@ -69,10 +72,11 @@ class Contender(Protocol):
 
 @dataclass(slots=True)
 class Writers:
-    """Sends writes at a fixed rate, in turn to each of `members`, and measures the gaps between acknowledgements.
+    """An open-loop load generator that writes to `members` round-robin and measures the gaps between acknowledgements.
 
-    last_s: time of the last acknowledgement. longest_s: the longest gap since `began`. flowing_since_s: end of the last gap
-    that was longer than FLOWING_GAP_S.
+    last_s: the time of the last acknowledgement.
+    longest_s: the longest gap since the last call to `began`.
+    flowing_since_s: the end of the last gap longer than FLOWING_GAP_S.
     """
 
     contender: Contender
@@ -85,7 +89,7 @@ class Writers:
     _open: set[asyncio.Task[None]] = field(default_factory=set)
 
     async def run(self) -> None:
-        """Send until cancelled. Late writes are sent at once, so that the rate stays constant."""
+        """Send until cancelled. Overdue writes are sent immediately, to keep the rate constant."""
         due_s = time.monotonic()
         while True:
             if self.members and len(self._open) < WRITES_OPEN_MAX:
@@ -100,7 +104,7 @@ class Writers:
         try:
             await write()
         except grpc.RpcError:
-            return  # the write may have been applied all the same
+            return  # the write may still have been applied
         now_s = time.monotonic()
         self.acknowledged += 1
         gap_s = now_s - self.last_s
@@ -110,12 +114,12 @@ class Writers:
         self.last_s = now_s
 
     def began(self) -> None:
-        """An event begins. Measure gaps from now on."""
+        """Reset the gap measurement at the start of an event."""
         self.last_s = self.flowing_since_s = time.monotonic()
         self.longest_s = 0.0
 
     async def flow(self, least_s: float) -> float:
-        """Wait until writes flow, and at least for `least_s`. Returns the longest gap since `began`. Raises NotReached."""
+        """Wait at least `least_s`, and until writes are steady. Returns the longest gap since `began`. Raises NotReached."""
         began_s = time.monotonic()
         while True:
             now_s = time.monotonic()
@@ -135,7 +139,7 @@ class Writers:
 async def bench_failover(
     folder: Path, say: Say, *, kills: int, kinds: tuple[str, ...], etcd: bool, seed: int | None
 ) -> dict[str, Any]:
-    """Run the benchmark in an empty folder, with `kills` events of each kind. seed: decides the moments.
+    """Run the benchmark in an empty directory, with `kills` events of each kind. `seed` determines their timing.
 
     Raises RunFailed, NotReached, EtcdFailed or ToolMissing.
     """
@@ -146,7 +150,7 @@ async def bench_failover(
         **machine(),
         "kinds": {kind: {} for kind in kinds},
     }
-    # Made first, because it raises ToolMissing if etcd is not installed.
+    # Construct it first, so that a missing etcd raises ToolMissing before any measurement.
     other = EtcdCluster(folder / "etcd", loaded=False) if etcd else None
     async with LiveCluster(folder / "moot", 3, shards=1) as live, _channels(live.addresses) as channels:
         await live.deploy(SPACE, example(SPACE))
@@ -209,7 +213,9 @@ async def _event(contender: Contender, writers: Writers, kind: str, source: rand
 
 
 class MootContender:
-    """Three nodes and one shard. A write is a unary send to one document."""
+    """The failover benchmark's adapter for a Moot cluster of three nodes and one shard. A write is a unary send to one
+    document.
+    """
 
     name = "moot"
 
@@ -256,7 +262,9 @@ class MootContender:
 
 
 class EtcdContender:
-    """Three members of etcd. A write puts one key; followers forward it to the leader."""
+    """The failover benchmark's adapter for a three-member etcd cluster. A write is a put, which followers forward to the
+    leader.
+    """
 
     name = "etcd"
 
@@ -287,7 +295,7 @@ class EtcdContender:
         await asyncio.to_thread(lambda: leader.call(MOVE_LEADER, encode_id(successor.member_id())))
 
     async def healthy(self) -> None:
-        """Wait until all members answer, agree on one leader, and have logs of about the same length."""
+        """Wait until all members respond, agree on the leader, and have logs of about the same length."""
 
         async def probe() -> bool:
             try:

@@ -1,10 +1,10 @@
-"""Measures what others keep of a node while one principal sends as much as it can: `moot bench flood`.
+"""Measures the throughput that other principals retain while one principal floods a node: `moot bench flood`.
 
-Several principals each have a few messages in flight. They are measured alone, beside a flood that is within the limits for one
-principal, and beside one without limits, in turn. So other work on the machine is in all three.
+Several principals each keep a few messages in flight. They are measured alone, during a rate-limited flood, and during an
+unlimited flood. The three cases are interleaved, so that other load on the machine affects them equally.
 
-The flood comes from a process of its own. Its limit is a third of what it gets when it is alone and unlimited, unless another
-one is given.
+The flood comes from a separate process. By default, its rate limit is a third of its throughput when it runs alone and
+unlimited.
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ from cluster.session.client_events import Settings
 SPACE: Final = "counter"
 SETTING: Final = "principal_operations_per_second"
 IN_FLIGHT: Final = 8
-"""Messages of each of the others."""
+"""The number of messages in flight for each of the other principals."""
 FLOOD_IN_FLIGHT: Final = 1_000
 LEAD_S: Final = 1.5
-"""The flood begins so long before the others are counted: its process has to start."""
+"""The flood's head start over the measurement, which lets its process start."""
 PATIENT: Final = Settings(operation_timeout_ms=120_000)
 
 
 async def bench_flood(folder: Path, say: Say, *, others: int, seconds: float, repeat: int, limit: int) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. limit: operations a second of one principal; 0 finds one. Raises RunFailed."""
+    """Run the benchmark in an empty directory. `limit` is in operations per second, or 0 to derive it. Raises RunFailed."""
     runs: dict[str, list[float]] = {"alone": [], "limited": [], "unlimited": []}
     floods: dict[str, list[float]] = {"limited": [], "unlimited": []}
     async with LiveCluster(folder / "unlimited", 1, shards=1) as free:
@@ -71,7 +71,7 @@ def _flood(live: LiveCluster, seconds: float) -> dict[str, Any]:
 
 
 async def _others(live: LiveCluster, others: int, seconds: float) -> float:
-    """Acknowledged messages a second of all of them together."""
+    """Return the combined acknowledged messages per second of the other principals."""
     until_s = time.perf_counter() + seconds
     return sum(await asyncio.gather(*(_user(live, number, until_s) for number in range(others)))) / seconds
 

@@ -1,8 +1,8 @@
-"""Measures what compressing frames between nodes saves and costs. Prints one table.
+"""Measures the savings and the CPU cost of compressing frames between nodes. Prints one table.
 
     python -m chaos.bench.frames
 
-The frames have entries of a leader's log with messages of a chat, and records of a snapshot, in several sizes.
+It uses two kinds of frames in several sizes: log entries with chat messages, and snapshot chunks.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from cluster.shard.messages.ready import RaftItem, SnapshotChunk
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
 
 SIZES = (1, 4, 16, 64, 512)
-"""KiB of a frame."""
+"""The frame sizes, in KiB."""
 PROSE = " ".join(inspect.getsource(errors).split())
 REPEATS = 5
 
@@ -37,7 +37,7 @@ def text(source: random.Random, characters: int) -> str:
 
 
 def append(source: random.Random, size: int) -> bytes:
-    """A frame of a leader with one entry. Each client has sent one message."""
+    """Build an AppendEntries frame with one entry, which holds one message from each client."""
     commands = []
     for number in range(max(1, size // 190)):
         payload = msgspec.json.encode({"text": text(source, 80)})
@@ -50,7 +50,7 @@ def append(source: random.Random, size: int) -> bytes:
 
 
 def chunk(source: random.Random, size: int) -> bytes:
-    """A chunk of a snapshot, with a record of a few messages for each document."""
+    """Build a snapshot chunk, with a checkpoint of a few messages for each document."""
     records = []
     for number in range(max(1, size // 900)):
         messages = [{"by": f"user{source.randrange(999)}@acme", "text": text(source, 80)} for _ in range(6)]
@@ -59,7 +59,7 @@ def chunk(source: random.Random, size: int) -> bytes:
 
 
 def microseconds(work: Callable[[], object]) -> float:
-    """Processor time, best of several runs. Other processes disturb the best run least."""
+    """Return the CPU time of the fastest of several runs, which is the least affected by other processes."""
     return min(timeit.repeat(work, timer=time.process_time, number=20, repeat=REPEATS)) / 20 * 1e6
 
 

@@ -1,8 +1,8 @@
-"""Measures how soon the other nodes declare a killed node dead. serf can be measured in the same way.
+"""Measures failure detection time: how soon the other nodes declare a killed node dead. The same method can be applied to serf.
 
-serf is HashiCorp's gossip on memberlist (Debian package serf), with its defaults for a local network. Each round kills one of
-three members with SIGKILL at a random moment, asks the other two every POLL_S for the dead members, and starts the member
-again. The results include the time to ask: an RPC to a gateway, or a run of the `serf` command.
+serf is HashiCorp's memberlist-based gossip agent (Debian package serf), run with its LAN defaults. Each round kills one of
+three members with SIGKILL at a random moment, polls the other two every POLL_S for their dead members, and restarts the member.
+The results include the cost of polling: an RPC to a gateway, or a run of the `serf` command.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ ASK_TIMEOUT_S: Final = 5.0
 
 
 class Contender(Protocol):
-    """A cluster of three members that is measured. `seen`: the members that `observer` holds alive, or dead."""
+    """The interface to a three-member cluster, Moot or serf, in the failure detection benchmark.
+
+    `seen` returns the members that `observer` considers alive, or dead if `alive` is false.
+    """
 
     name: str
 
@@ -40,8 +43,9 @@ class Contender(Protocol):
 
 
 async def bench_gossip(folder: Path, say: Say, *, rounds: int, serf: bool, seed: int | None) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. seed: decides which members are killed, and when. Raises NotReached or
-    ToolMissing.
+    """Run the benchmark in an empty directory. `seed` determines which members are killed, and when.
+
+    Raises NotReached or ToolMissing.
     """
     found: dict[str, Any] = {
         "rounds": rounds,
@@ -84,7 +88,7 @@ async def _all_alive(contender: Contender) -> bool:
 
 
 class MootMembers:
-    """Three nodes of Moot."""
+    """The failure detection benchmark's adapter for a Moot cluster of three nodes."""
 
     name = "moot"
 
@@ -108,7 +112,7 @@ class MootMembers:
 
 
 class SerfMembers:
-    """Three serf agents."""
+    """The failure detection benchmark's adapter for three serf agents, which it starts and stops."""
 
     name = "serf"
 

@@ -1,22 +1,22 @@
-"""Measures what a cluster costs as it fills up, while the number of documents in use stays the same.
+"""Measures how a cluster's costs scale with the number of stored documents, while the working set stays constant.
 
-Documents are created in steps, each ten times as many as before. After each step the same few documents are written to, a node
-is killed and restarted, and another node joins, gets a replica and leaves. Costs that depend on the documents in use stay the
-same. Costs that depend on the stored documents grow, and the ratios of the last step to the first show it.
+Documents are created in steps, each of which multiplies their number by ten. After each step, the benchmark writes to the same
+active documents, kills and restarts a node, and lets an extra node join, receive a replica and leave. Costs that depend on the
+working set stay flat. Costs that depend on the stored documents grow, as the ratio of the last step to the first shows.
 
-created_per_s        documents created and acknowledged in this step, over sessions at all nodes
-acked_per_s, p50_ms, p99_ms   messages to the active documents, one in flight to each
-cpu_us_per_message   of all nodes and the client together, for each of those messages
+created_per_s        acknowledged creations per second in this step, over sessions to all nodes
+acked_per_s, p50_ms, p99_ms   throughput and latency of messages to the active documents, with one in flight to each
+cpu_us_per_message   CPU time per message, of all nodes and the client together
 rss_bytes            resident memory of each node after these messages
 in_memory            documents in memory on each node
 disk_bytes           size of each node's directory
-restart_s            from kill -9 of a node until a linearizable read through its gateway
-current_s            from kill -9 until its replicas have caught up with the others
-restarted_rss_bytes  resident memory of that node, with the active documents written to again
-join_s               from the start of a further node until it is a member, and a linearizable read through its gateway
-replica_s            from asking for a replica on that node until it votes; the node is sent all documents of the shard
+restart_s            time from kill -9 of a node until a linearizable read through its gateway
+current_s            time from kill -9 until its replicas have caught up
+restarted_rss_bytes  resident memory of that node after the active documents are written to again
+join_s               time from starting an extra node until it has joined and served a linearizable read
+replica_s            time from requesting a replica on that node until it votes, which transfers all of the shard's documents
 
-Automatic placement is off, so that splits and moves do not disturb the results.
+Automatic placement is disabled, so that splits and moves do not affect the results.
 """
 
 from __future__ import annotations
@@ -49,12 +49,12 @@ STEPS: Final = (0.01, 0.1, 1.0)
 SETTINGS: Final = {"placement": "off"}
 STORED_PREFIX: Final = "stored-"
 CREATING: Final = 1_500
-"""Creations in flight at each gateway. With 64 shards each log entry still has several, and none waits for seconds."""
+"""The concurrent creations per gateway: enough to batch several per log entry with 64 shards, without queueing for seconds."""
 REPORT_EVERY: Final = 500
 DISK_BYTES_PER_DOCUMENT: Final = 8_192
-"""On all nodes together, including temporary files of compactions."""
+"""The disk space per document on all nodes together, including the temporary files of compactions."""
 SAMPLE: Final = 64
-"""How many active documents are compared to see whether a node has caught up. They are in about as many shards."""
+"""The number of active documents compared to decide whether a node has caught up. They cover about as many shards."""
 WITHIN_S: Final = 300.0
 GROWING: Final = (
     "created_per_s",
@@ -80,11 +80,14 @@ Created = Callable[[int], None]
 async def bench_grow(
     folder: Path, say: Say, *, documents: int, shards: int, active: int, seconds: float, create_s: float, created: Created
 ) -> dict[str, Any]:
-    """Run the benchmark in an empty folder.
+    """Run the benchmark in an empty directory.
 
-    documents: how many exist at the end, including the active ones. active: documents that are written to after each step.
-    seconds: length of each load. create_s: time limit for creating documents, for all steps together. When it is over, the last
-    step has fewer documents. Raises RunFailed, NotReached, or CommandFailed if the disk is too small or a node exits.
+    documents: the final number of documents, including the active ones.
+    active: the number of documents that are written to after each step.
+    seconds: the duration of each load.
+    create_s: the total time limit for creating documents. If it expires, the last step has fewer documents.
+
+    Raises RunFailed, NotReached, or CommandFailed if the disk is too small or a node exits.
     """
     _check_room(folder, documents)
     async with LiveCluster(folder / "moot", NODES, shards=shards, settings=SETTINGS) as live:
@@ -135,7 +138,10 @@ def _ratio(first: Any, last: Any) -> float | None:
 
 
 class _Cluster:
-    """The cluster that fills up. stored: how many documents were created besides the active ones."""
+    """The driver of the growth benchmark, which fills a cluster with documents and measures it after each step.
+
+    stored: the number of documents created, excluding the active ones.
+    """
 
     def __init__(self, live: LiveCluster, active: int, seconds: float, created: Created) -> None:
         self._live = live
@@ -206,7 +212,7 @@ class _Cluster:
         return int(self._live.process(node).memory_info().rss)
 
     async def _restart(self, node: LocalNode) -> dict[str, float]:
-        """Kill a node and start it again. Then give it its leaderships back, so that all steps begin in the same state."""
+        """Kill and restart a node. Then transfer its leaderships back, so that every step starts from the same state."""
         other = self._live.nodes[0]
         led = [shard.shard_id for shard in (await self._live.ask(other, "ListShards")).shards if shard.leader == node.node_id]
         began = time.monotonic()
@@ -283,7 +289,7 @@ class _Cluster:
 
 
 def _bytes_below(folder: Path) -> int:
-    """Disk space that the files below a folder use."""
+    """Return the disk space used by the files under a directory."""
     total = 0
     for path in folder.rglob("*"):
         with contextlib.suppress(FileNotFoundError):  # a compaction removes files at any time

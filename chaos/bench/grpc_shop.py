@@ -1,12 +1,12 @@
-"""The shop of cluster/examples/shop.py without Moot: each service is a process with gRPC and SQLite.
+"""The shop of cluster/examples/shop.py without Moot, as a baseline: each service is a process with gRPC and SQLite.
 
     python -m chaos.bench.grpc_shop Stock
     python -m chaos.bench.grpc_shop Pages
     python -m chaos.bench.grpc_shop Orders STOCK_PORT PAGES_PORT
 
-Each prints its port, keeps its data in the folder where it runs, and ends when its standard input does. Every commit waits for
-fsync. A call that is repeated takes effect once, and orders that a crash has interrupted go on after a restart. There are no
-replicas, nobody proves who calls, and pages are not told of changes.
+Each service prints its port, stores its data in its working directory, and exits when its standard input closes. Every commit
+waits for fsync. Calls are idempotent, and orders that a crash interrupted resume after a restart. There is no replication, no
+authentication and no change notification.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Message = dict[str, Any]
 
 
 class Service:
-    """The gRPC service with the name of its class. Its methods take and return JSON objects."""
+    """The base class of a SQLite-backed gRPC service, which is named after its class. Methods take and return JSON objects."""
 
     schema: str
 
@@ -40,7 +40,7 @@ class Service:
 
 
 class Stock(Service):
-    """What is left of each product."""
+    """The inventory service, which tracks the remaining quantity of each product."""
 
     schema = """
         CREATE TABLE IF NOT EXISTS products (name TEXT PRIMARY KEY, remaining INTEGER NOT NULL);
@@ -69,7 +69,7 @@ class Stock(Service):
 
 
 class Pages(Service):
-    """What has become of the orders of each customer."""
+    """The order status service, which stores the status of each customer's orders."""
 
     schema = "CREATE TABLE IF NOT EXISTS orders (customer TEXT, key TEXT, status TEXT NOT NULL, PRIMARY KEY (customer, key))"
 
@@ -85,7 +85,7 @@ class Pages(Service):
 
 
 class Orders(Service):
-    """All orders. Whatever is placed is finished."""
+    """The order service, which drives every placed order to completion, even across restarts."""
 
     schema = """
         CREATE TABLE IF NOT EXISTS orders
@@ -122,7 +122,7 @@ def encoded(message: Message) -> bytes:
 
 
 def method(port: str, name: str) -> Callable[[Message], Message]:
-    """A method of another service on this machine."""
+    """Return a stub for a method of another local service."""
     call = grpc.insecure_channel(f"127.0.0.1:{port}").unary_unary(f"/{name}", encoded, decoded)
     return partial(call, timeout=TIMEOUT_S, wait_for_ready=True)
 

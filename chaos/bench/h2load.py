@@ -1,8 +1,8 @@
-"""Loads a server with h2load (Debian package nghttp2-client), a load generator written in C that repeats one request.
+"""A wrapper for h2load (Debian package nghttp2-client), a load generator written in C that repeats one request.
 
-A unary gRPC call is an HTTP/2 POST whose body is a five-byte prefix and the message, so h2load can send it. But h2load does not
-see grpc-status, which is in the trailers: a refused call counts as 2xx. So callers must check on the server that the requests
-took effect; `Load.succeeded` does not prove it.
+A unary gRPC call is an HTTP/2 POST whose body is a five-byte prefix and the message, so h2load can send it. However, h2load
+ignores grpc-status, which is in the trailers, and counts a rejected call as 2xx. Callers must therefore verify on the server
+that the requests took effect; `Load.succeeded` does not prove it.
 
 The result includes the CPU time of h2load, because it shares the machine with the servers.
 """
@@ -26,12 +26,12 @@ _TIME = {"us": 1e-3, "ms": 1.0, "s": 1e3}
 
 
 class ToolMissing(Exception):
-    """A program is not installed. The message says which package has it."""
+    """An error for a program that a benchmark requires but that is not installed. The message names its package."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """How requests in flight are spread: over `clients` connections with `streams` each."""
+    """The concurrency of an h2load run: `clients` connections with `streams` concurrent requests each."""
 
     clients: int
     streams: int
@@ -42,9 +42,9 @@ class Shape:
 
     @classmethod
     def of(cls, in_flight: int) -> Shape:
-        """Use four connections, or one if the number cannot be divided by four.
+        """Use four connections, or one if `in_flight` is below 16 or not divisible by four.
 
-        Few connections are best for the server: with a thousand requests in flight, etcd served 28,000 per second over one or
+        Servers perform best with few connections: with a thousand requests in flight, etcd served 28,000 per second over one or
         ten connections, and 8,000 over a thousand (2 cores).
         """
         clients = 4 if in_flight >= 16 and in_flight % 4 == 0 else 1
@@ -65,7 +65,7 @@ class Summary:
 
 @dataclass(frozen=True, slots=True)
 class Load(Summary):
-    """The result of one run. generator_cpu_s: CPU time of h2load itself."""
+    """The result of one h2load run, including latency percentiles. `generator_cpu_s` is the CPU time of h2load itself."""
 
     shape: Shape
     requests: int
@@ -114,8 +114,9 @@ def parse_log(text: str) -> list[float]:
 def run(
     port: int, method: str, message: bytes, shape: Shape, requests: int, headers: Mapping[str, str] = MappingProxyType({})
 ) -> Load:
-    """Call `method` ("package.Service/Method") on 127.0.0.1 `requests` times with `message`, and wait for all answers. Raises
-    what `post` raises.
+    """Call `method` ("package.Service/Method") on 127.0.0.1 `requests` times with `message`, and wait for all responses.
+
+    Raises the same errors as `post`.
     """
     grpc = {"content-type": "application/grpc", "te": "trailers", **headers}
     return post(port, f"/{method}", grpc_body(message), shape, requests, grpc)
@@ -124,7 +125,7 @@ def run(
 def requests_for(
     seconds: float, port: int, method: str, message: bytes, shape: Shape, headers: Mapping[str, str] = MappingProxyType({})
 ) -> int:
-    """How many calls take about so long. h2load needs that number, so a short run estimates the rate."""
+    """Estimate from a short run how many calls take `seconds`, because h2load needs a request count."""
     probe = run(port, method, message, shape, max(300, 10 * shape.in_flight), headers)
     return max(shape.in_flight, int(probe.per_s * seconds))
 
@@ -132,7 +133,7 @@ def requests_for(
 def post(
     port: int, path: str, content: bytes, shape: Shape, requests: int, headers: Mapping[str, str], *, http1: bool = False
 ) -> Load:
-    """Send a request to 127.0.0.1 so many times, over HTTP/2 or HTTP/1.1, and wait for all answers.
+    """Send a POST to 127.0.0.1 `requests` times, over HTTP/2 or HTTP/1.1, and wait for all responses.
 
     Raises ToolMissing, subprocess.CalledProcessError, subprocess.TimeoutExpired, or ValueError if the report cannot be parsed.
     """

@@ -1,10 +1,10 @@
-"""Measures what a POST to a document costs a node, beside the same message by gRPC. There is one node, and one document.
+"""Measures a node's CPU cost for an HTTP POST to a document, compared with the same message over gRPC.
 
-All ways are loaded in turns, so that other work on the machine affects all alike. Each message in flight has a connection of
-its own, as HTTP/1.1 has it. The document must get each message exactly once.
+It uses one node and one document. The protocols are interleaved, so that other load on the machine affects them equally. Each
+message in flight has its own connection, as HTTP/1.1 requires. The document must receive each message exactly once.
 
-cpu_us   processor time of the node for each message
-ratio    the median of what this is to the run of gRPC in the same turn
+cpu_us   the node's CPU time per message
+ratio    the median ratio of that time to the gRPC run in the same round
 """
 
 from __future__ import annotations
@@ -51,11 +51,11 @@ WAYS: Final = {"grpc": "gRPC", "http1": "POST, HTTP/1.1", "http2": "POST, HTTP/2
 WARM_UP: Final = 300
 
 Send = Callable[[int, int], Load]
-"""Sends so many messages, with so many in flight."""
+"""Sends messages, given their number and the number in flight."""
 
 
 async def bench_http(folder: Path, say: Say, *, levels: Sequence[int], seconds: float, repeat: int) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. Raises RunFailed if the document did not get each message exactly once."""
+    """Run the benchmark in an empty directory. Raises RunFailed if the document did not receive each message exactly once."""
     async with LiveCluster(folder, 1, shards=1) as live, live.client() as client:
         await live.deploy_bundle(SPACE, bundle.from_source(SOURCE, name=SPACE).encode())
         first = await client.create(SPACE, KEY)
@@ -90,7 +90,7 @@ async def bench_http(folder: Path, say: Say, *, levels: Sequence[int], seconds: 
 
 
 def ways_to(port: int) -> dict[str, Send]:
-    """How a message comes to the node at this port."""
+    """Return a sender for each protocol, for the node at this port."""
     document, json = wire.Document(space=SPACE, key=KEY), {"content-type": "application/json", **METADATA}
     request = wire.SendRequest(document=document, channel="put", payload=payload()).SerializeToString()
     call = partial(h2load.run, port, f"{SERVICE}/Send", request, headers=METADATA)

@@ -1,14 +1,14 @@
-"""Measures what unused groups cost: CPU and memory of real nodes that hold thousands of groups and do nothing.
+"""Measures the CPU and memory usage of real nodes that host thousands of idle Raft groups.
 
-A cluster with few groups is measured first, as a baseline. It shows what the process itself, heartbeats and gossip cost.
+A cluster with few groups is measured first, as a baseline for the process itself, heartbeats and gossip.
 
 cpu_percent            CPU time of each node, in percent of one core
 cpu_percent_baseline   the same with few groups
-bytes_per_group        how much more resident memory a node uses than in the baseline, for each additional replica
-start_s                from starting the processes until all gateways answer
-leaders_s              from starting the processes until every node knows a leader of every group
-quiet_s                from starting the processes until no node does anything but send heartbeats
-first_use_ms           how long the first operation in a sleeping group takes
+bytes_per_group        resident memory above the baseline, per additional replica
+start_s                time from starting the processes until all gateways respond
+leaders_s              time from starting the processes until every node knows a leader for every group
+quiet_s                time from starting the processes until the nodes only send heartbeats
+first_use_ms           latency of the first operation in a quiesced group
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ FEW: Final = 3
 """Groups in the baseline."""
 SPACE: Final = "counter"
 SETTINGS: Final[dict[str, str | int]] = {"placement_warm_up_ms": 2_000, "placement_balance_after_ms": 3_000}
-"""Leaders are spread soon after the start, and not only after the pause that suits a real cluster."""
+"""Rebalance leaders soon after the start, without the delay that suits a production cluster."""
 LEADERS_TIMEOUT_S: Final = 600.0
 QUIET_TIMEOUT_S: Final = 120.0
 QUIET_CPU_PERCENT: Final = 5.0
-"""Elections and their follow-up work are over when every node uses less than this QUIET_WINDOWS times in a row."""
+"""The cluster counts as quiet when every node's CPU usage is below this for QUIET_WINDOWS consecutive windows."""
 QUIET_WINDOWS: Final = 3
 QUIET_WINDOW_S: Final = 1.0
 POLL_S: Final = 0.5
@@ -45,7 +45,7 @@ STATUS_TIMEOUT_S: Final = 30.0
 
 @dataclass(slots=True)
 class Usage:
-    """The measurements of one cluster. rss_bytes, cpu_percent, groups: by node. groups: how many replicas the node holds."""
+    """The measurements of one idle cluster. The dictionaries are keyed by node, and `groups` counts each node's replicas."""
 
     start_s: float
     leaders_s: float
@@ -57,11 +57,13 @@ class Usage:
 
 
 async def bench_idle(folder: Path, say: Say, *, groups: int, nodes: int, seconds: float, wakes: int) -> dict[str, Any]:
-    """Run the benchmark in an empty folder.
+    """Run the benchmark in an empty directory.
 
-    groups: how many shards of documents; there is also the system shard. seconds: how long CPU time is measured. wakes: how
-    many random groups are used once afterwards. Raises NotReached if groups stay without a leader, CommandFailed if a node
-    exits.
+    groups: the number of document shards, in addition to the system shard.
+    seconds: the duration of the CPU measurement.
+    wakes: the number of random groups to use once afterwards.
+
+    Raises NotReached if groups remain leaderless, and CommandFailed if a node exits.
     """
     say(f"{nodes} nodes with {min(FEW, groups)} groups: the baseline")
     few = await _measured(folder / "few", say, groups=min(FEW, groups), nodes=nodes, seconds=seconds, wakes=0)
@@ -111,7 +113,7 @@ async def _measured(folder: Path, say: Say, *, groups: int, nodes: int, seconds:
 
 
 async def _poll(live: LiveCluster, what: str, missing: Callable[[], Awaitable[str]], timeout_s: float, say: Say) -> None:
-    """Wait until `missing` returns nothing. Each change of what it returns is reported as progress."""
+    """Wait until `missing` returns an empty string. Each new value is reported as progress."""
     deadline = time.monotonic() + timeout_s
     reported = ""
     while True:
@@ -169,9 +171,9 @@ async def _held(live: LiveCluster) -> dict[str, int]:
 
 
 async def quiet(live: LiveCluster, say: Say, seconds: float) -> None:
-    """Wait until all nodes only send heartbeats. This looks at the CPU time of the nodes, so other load does not matter.
+    """Wait until all nodes only send heartbeats. This uses the nodes' CPU time, so other load on the machine does not matter.
 
-    seconds: how long the measurement takes that comes next. A window lasts at most twice as long.
+    seconds: the duration of the subsequent measurement. A sampling window is at most twice as long.
     """
     deadline = time.monotonic() + QUIET_TIMEOUT_S
     window_s = min(QUIET_WINDOW_S, 2 * seconds)
@@ -197,7 +199,7 @@ async def _cpu_percent(live: LiveCluster, seconds: float) -> dict[str, float]:
 
 
 async def _first_uses(live: LiveCluster, count: int) -> list[float]:
-    """Create documents in `count` random groups, one after the other. Returns how long each took."""
+    """Create documents sequentially in `count` random groups. Returns the latency of each."""
     await live.deploy(SPACE, example(SPACE))
     taken_ms, source = [], random.Random()
     async with live.client() as client:

@@ -1,12 +1,13 @@
-"""Measures what links between documents cost: a chain of them, each of which exports what the one before it exports.
+"""Measures the cost of links, using a chain of documents in which each re-exports the value of its predecessor.
 
-Somebody writes to the first document and waits until a viewer of the last one sees it. Once all documents are led by one node,
-and once each by another node than the one before it. Two nodes run in both cases, so the difference is the way between them.
+A client writes to the first document and waits until a viewer of the last one sees the value. In one case a single node leads
+all documents, and in the other the leaders alternate between two nodes. Both cases run two nodes, so the difference is the
+network hop.
 
-p50_ms, p99_ms      from the write until the viewer of the last document sees it
-cpu_us_per_update   CPU time of both nodes for each document that is told, with its log entry and its replica
-ring_updates        commands that one write causes when the chain is closed to a ring
-ring_silent         whether there are no more after that
+p50_ms, p99_ms      latency from the write until the viewer of the last document sees it
+cpu_us_per_update   CPU time of both nodes per updated document, including its log entry and replication
+ring_updates        the commands that one write causes when the chain is closed into a ring
+ring_silent         whether the ring is quiescent after that
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ RING_NUMBER: Final = 1_000_000_000
 
 
 async def bench_links(folder: Path, say: Say, *, chain: int, seconds: float) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. chain: how many documents. seconds: of each measurement."""
+    """Run the benchmark in an empty directory, with `chain` documents and `seconds` per measurement."""
     async with LiveCluster(folder, 2, shards=2) as live:
         await live.deploy(SPACE, Path(relay.__file__))
         first, second = await _keys(live, 2 * chain)
@@ -48,8 +49,8 @@ async def bench_links(folder: Path, say: Say, *, chain: int, seconds: float) -> 
 
 
 async def _keys(live: LiveCluster, wanted: int) -> list[list[str]]:
-    """So many keys for each node, of documents that it leads."""
-    # The cluster counts its own shard too. If one node leads that, it may leave both of these to the other one.
+    """Return, for each node, `wanted` keys of documents that it leads."""
+    # Placement also counts the system shard, so it may put the leaders of both document shards on one node.
     for shard, node in ((2, "n2"), (1, "n1")):
         await live.transfer(shard, node)
     found: dict[str, list[str]] = {node.node_id: [] for node in live.nodes}
@@ -61,7 +62,7 @@ async def _keys(live: LiveCluster, wanted: int) -> list[list[str]]:
 
 
 async def _measured(live: LiveCluster, client: Client, keys: Sequence[str], seconds: float) -> dict[str, float]:
-    """Write to the first document of a chain again and again."""
+    """Build a chain, and measure repeated writes to its first document."""
     await client.create(SPACE, keys[0])
     for before, key in pairwise(keys):
         await client.create(SPACE, key)
@@ -95,7 +96,7 @@ async def _pass_on(client: Client, first: str, number: int, last: Watch) -> floa
 
 
 async def _ring(client: Client, keys: Sequence[str]) -> dict[str, Any]:
-    """Close a chain to a ring, and write once."""
+    """Close a chain into a ring, and write once."""
     last: Any = (await client.read(SPACE, keys[0])).value
     await client.send(SPACE, keys[0], "follow", {"before": keys[-1]})
     before = await _settled(client, keys, last["shown"])
@@ -106,7 +107,7 @@ async def _ring(client: Client, keys: Sequence[str]) -> dict[str, Any]:
 
 
 async def _settled(client: Client, keys: Sequence[str], number: int) -> int:
-    """Wait until each document has heard of a number. Returns how many commands they have had."""
+    """Wait until every document has received a number. Returns their total number of commands."""
 
     async def probe() -> int:
         answers: list[Any] = [await client.read(SPACE, key) for key in keys]

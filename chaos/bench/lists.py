@@ -1,7 +1,8 @@
-"""Pages that watch a list, or one document: `python -m chaos.bench.lists`, the load generator of `moot bench query`.
+"""The load generator of `moot bench query`: simulated browser pages that watch a live query or a single document.
 
-It reads a `Job` as JSON from stdin, and prints a `Report` as JSON. Like `pages.py` it is a process of its own. The number of a
-document is the time at which it was sent, so the last one that has changed is the first of the list.
+`python -m chaos.bench.lists` reads a `Job` as JSON from stdin and prints a `Report` as JSON. Like `pages.py`, it runs as a
+separate process. Each write stores its send time in the document, so the most recently changed document ranks first in the
+list.
 """
 
 from __future__ import annotations
@@ -27,8 +28,13 @@ BATCH: Final = 500
 
 @dataclass(slots=True)
 class Job:
-    """What to run. pids: the processes of the nodes. connections: each has so many `watches`. lists: whether they watch the
-    list, and not a document. pause_s: between two changes. batches: how many are measured instead, without these pages.
+    """The parameters of one run of the live query load generator.
+
+    pids: the process IDs of the nodes.
+    connections, watches: the number of connections, and the number of watches on each.
+    lists: whether to watch the live query instead of a document.
+    pause_s: the interval between changes.
+    batches: if not zero, measure this many rounds of batched writes instead, without opening the connections.
     """
 
     ports: list[int]
@@ -44,8 +50,11 @@ class Job:
 
 @dataclass(slots=True)
 class Report:
-    """The result. node_cpu_ms: of all nodes, for each change. missed: how many pages did not get a change that they should
-    have, on average. batch_cpu_us: of all nodes for each write of a batch: while nobody watches, and while somebody does.
+    """The result of one run of the live query load generator.
+
+    node_cpu_ms: the CPU time of all nodes per change.
+    deltas_per_change: the mean number of deltas delivered per change.
+    batch_cpu_us: for each round, the CPU time of all nodes per batched write, without and with a viewer.
     """
 
     changes: int = 0
@@ -57,7 +66,7 @@ class Report:
 
 
 async def run(job: Job) -> Report:
-    """Do the job on documents that exist already."""
+    """Run the job against existing documents."""
     nodes = [psutil.Process(pid) for pid in job.pids.values()]
     async with connect(*(f"127.0.0.1:{port}" for port in job.ports), principal="writer@bench") as client:
         if job.batches:
@@ -99,8 +108,9 @@ def _first(job: Job, number: int) -> bytes:
 
 
 async def _batches(client: Client, job: Job, nodes: list[psutil.Process], watched_first: bool) -> list[float]:
-    """The CPU time for each write of some batches, in microseconds: while nobody watches the list, and while somebody does. The
-    machine drifts, so one time the first is measured first, and the next time the second.
+    """Return the CPU microseconds per batched write, without and with a viewer of the list.
+
+    Callers alternate `watched_first` to cancel out drift in the machine's speed.
     """
     before = 0.0 if watched_first else await _batch(client, job, nodes)
     async with client.query(SPACE, LIST, limit=ROWS, reverse=True) as watch:

@@ -1,8 +1,8 @@
-"""Load generator for a Moot cluster: `python -m chaos.bench.load`. It runs as a separate process to measure its CPU time.
+"""A closed-loop load generator for a Moot cluster. It runs as a separate process, so that its CPU time can be measured.
 
-It reads a `Job` as JSON from stdin, and prints a `Report` as JSON. The number of messages in flight is constant: each answer is
-followed by the next message. Each message is `put(value)` to one of several `counter` documents. If a message fails, the run
-ends with an error, so the reported rate counts only acknowledged messages.
+`python -m chaos.bench.load` reads a `Job` as JSON from stdin and prints a `Report` as JSON. It keeps a constant number of
+messages in flight. Each message is a `put(value)` to one of several `counter` documents. A failed message aborts the run, so
+the reported rate counts only acknowledged messages.
 """
 
 from __future__ import annotations
@@ -34,10 +34,12 @@ PAYLOAD_BYTES: Final = 100
 
 @dataclass(slots=True)
 class Job:
-    """What to run.
+    """The parameters of one run of the write load generator.
 
-    addresses: gateways; the load goes to the first. pids: the processes of nodes whose CPU time is measured. mode: `session`
-    (pipelined batches) or `unary` (one call for each message). token, ca: for a secure cluster, see `connect`.
+    addresses: the gateways. The load goes to the first.
+    pids: the process IDs of the nodes whose CPU time is measured.
+    mode: `session` (pipelined batches) or `unary` (one call per message).
+    token, ca: the credentials for a secure cluster; see `connect`.
     """
 
     addresses: list[str]
@@ -52,7 +54,10 @@ class Job:
 
 @dataclass(slots=True)
 class Report:
-    """The result. cpu_s: CPU time of each process; that of the load generator is under `client`."""
+    """The throughput, latency and CPU time of one write load run.
+
+    CPU times are per process; the generator's is under `client`.
+    """
 
     mode: str
     in_flight: int
@@ -79,7 +84,10 @@ def windows(in_flight: int, documents: int) -> list[int]:
 
 
 class _Loop:
-    """Sends messages until `stop`. times: latencies of the messages that were answered while `measuring`."""
+    """The closed-loop senders of one run, which send until `stop` is set.
+
+    `times` collects latencies while `measuring` is set.
+    """
 
     def __init__(self) -> None:
         self.stop = False
@@ -152,7 +160,7 @@ async def _measure(job: Job, loop: _Loop, running: asyncio.Future[Any]) -> Repor
     before, began = cpu_of(processes), time.perf_counter()
     loop.measuring = True
     await _run_for(running, job.seconds)
-    while not loop.times:  # a short run may fall into one pause
+    while not loop.times:  # a short run may fall entirely within one stall
         await _run_for(running, job.seconds)
     loop.measuring = False
     wall_s, after = time.perf_counter() - began, cpu_of(processes)

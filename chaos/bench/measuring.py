@@ -1,7 +1,7 @@
-"""What all benchmarks need: their failure, CPU times, percentiles, the machine, and load generators in processes of their own.
+"""Utilities that the benchmarks share: CPU times, percentiles, machine details, and load generator subprocesses.
 
-A benchmark is a coroutine `bench_NAME(folder, say, **options)`. It gets an empty folder, and returns what `--json` prints. Its
-options, their defaults and its table are in `cluster/cli/bench.py`.
+A benchmark is a coroutine `bench_NAME(folder, say, **options)`. It receives an empty directory and returns the value that
+`--json` prints. Its options, their defaults and its output table are in `cluster/cli/bench.py`.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ Say = Callable[[str], None]
 
 
 class RunFailed(Exception):
-    """A run does not count: its load failed, or what the servers have is not what was sent."""
+    """An error for an invalid benchmark run: the load failed, or the servers' state does not match the requests sent."""
 
 
 def machine() -> dict[str, Any]:
-    """Where a result was measured."""
+    """Describe the machine that runs the benchmark."""
     return {"cores": os.cpu_count(), "machine": platform.machine(), "python": platform.python_version()}
 
 
@@ -44,7 +44,7 @@ def cpu_s(*processes: psutil.Process) -> float:
 
 
 def cpu_of(processes: Mapping[str, psutil.Process]) -> dict[str, float]:
-    """The same for each of them."""
+    """Return the CPU time of each process, by name."""
     return {name: cpu_s(process) for name, process in processes.items()}
 
 
@@ -56,7 +56,7 @@ def percentile(ascending: list[float], percent: float) -> float:
 
 
 def pauses(name: str, times_ms: list[float]) -> dict[str, Any]:
-    """The median and the range of a few times, and under this name all of them."""
+    """Summarize durations by median, minimum and maximum, and list them all under the key `name`."""
     return {
         "p50_ms": round(statistics.median(times_ms), 1),
         "max_ms": round(max(times_ms), 1),
@@ -66,9 +66,9 @@ def pauses(name: str, times_ms: list[float]) -> dict[str, Any]:
 
 
 def generate(job: Any, timeout_s: float = LOAD_TIMEOUT_S) -> dict[str, Any]:
-    """Run a load generator in a process of its own, and get its report. Raises RunFailed.
+    """Run a load generator as a subprocess and return its report. Raises RunFailed.
 
-    job: a dataclass. The generator is its module, which ends with `do_job`.
+    job: a dataclass instance. The module that defines it is the generator, and must call `do_job` when run.
     """
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
     command, given = [sys.executable, "-m", type(job).__module__], json.dumps(asdict(job))
@@ -80,6 +80,6 @@ def generate(job: Any, timeout_s: float = LOAD_TIMEOUT_S) -> dict[str, Any]:
 
 
 def do_job(kind: type[J], run: Callable[[J], Coroutine[Any, Any, Any]]) -> None:
-    """Be a load generator: read a job as JSON from stdin, run it, and print its report as JSON."""
+    """Run the main function of a load generator: read a job as JSON from stdin, run it, and print its report as JSON."""
     job = kind(**json.load(sys.stdin))
     json.dump(asdict(uvloop.run(run(job))), sys.stdout)

@@ -1,10 +1,9 @@
-"""Measures what is left of a cluster that is asked for more than it can do.
+"""Measures the goodput of an overloaded cluster, and its recovery time.
 
-First thousands of users send a cheap message at the same moment. Then some users send messages that take a while: as many as
-the leader can do, and then three times as many. They do not wait for their answers. Last, somebody else finds out when the
-cluster is as quick as before.
+First, thousands of users send a cheap message simultaneously. Then an open-loop workload sends expensive messages, first at the
+leader's capacity and then at three times that rate. Finally, another user measures how soon the latency returns to normal.
 
-`python -m chaos.bench.overload` is the process that has the users. It reads a `Job` as JSON from stdin, and prints a `Report`.
+`python -m chaos.bench.overload` is the load generator. It reads a `Job` as JSON from stdin and prints a `Report`.
 """
 
 from __future__ import annotations
@@ -25,23 +24,28 @@ from cluster.errors import ClusterError, Overloaded
 SPACE: Final = "work"
 KEY: Final = "all"
 BEFORE_S: Final = 4.0
-"""How long the capacity is measured, by users who wait for their answers."""
+"""The duration of the closed-loop capacity measurement."""
 TIMES: Final = 3
-"""How many times its capacity the cluster is offered."""
+"""The offered load, as a multiple of the capacity."""
 GOOD_S: Final = 10.0
-"""Somebody still waits for an answer that comes so soon."""
+"""The maximum latency for a response to count as goodput."""
 NORMAL_S: Final = 1.0
-"""After the crowd a message is as quick as before if it takes no longer."""
+"""The latency below which the cluster counts as recovered."""
 LOOKS_S: Final = 40.0
 PROBE_STEPS: Final = 200_000
-"""A message that takes much longer than its way, to find out how long a step takes."""
+"""The steps of the message that calibrates the time per step. Its execution takes much longer than a round trip."""
 TICK_S: Final = 0.02
 
 
 @dataclass(slots=True)
 class Job:
-    """at_once: users who send at the same moment. users: those who send messages of so many ms, for so many seconds. They
-    do so for half as long while the cluster can do it."""
+    """The parameters of one run of the overload generator.
+
+    at_once: the number of users in the initial burst.
+    users: the number of users in the sustained load.
+    work_ms: the execution time of each of their messages.
+    seconds: the duration of the overload phase. The phase at capacity lasts half as long.
+    """
 
     addresses: list[str]
     at_once: int
@@ -52,9 +56,10 @@ class Job:
 
 @dataclass(slots=True)
 class Offered:
-    """What came of the messages that were offered in a second.
+    """The outcome of offering messages at a fixed rate of `per_s`.
 
-    good_per_s: answered in time, while the crowd was there. longest_s: until a message was answered, or refused for good.
+    good_per_s: the goodput, counting successful responses within GOOD_S while the load lasted.
+    longest_s: the longest time until a message succeeded or finally failed.
     """
 
     per_s: float
@@ -67,9 +72,13 @@ class Offered:
 
 @dataclass(slots=True)
 class Report:
-    """at_once_s: until all users had their answer. at_once_refused: those for whom the cluster had no room. at_once_lost: those
-    without an answer. kept: the share of the usual good answers. normal_s: how long after the crowd a message was quick again;
-    None if it was not within `LOOKS_S`.
+    """The result of one round of the overload benchmark.
+
+    at_once_s: the time until all messages of the initial burst completed.
+    at_once_refused, at_once_lost: how many of them failed with Overloaded, and with other errors.
+    usual, crowd: the outcomes at capacity and under overload.
+    kept: the goodput under overload, as a fraction of the goodput at capacity.
+    normal_s: the time from the end of the overload until the latency was normal, or None if it exceeded `LOOKS_S`.
     """
 
     at_once_s: float
@@ -84,7 +93,7 @@ class Report:
 async def bench_overload(
     folder: Path, say: Say, *, rounds: int, at_once: int, users: int = 200, work_ms: float = 10.0, seconds: float = 15.0
 ) -> list[dict[str, Any]]:
-    """Run the benchmark in an empty folder. Returns a report for each round."""
+    """Run the benchmark in an empty directory. Returns a report for each round."""
     found = []
     for number in range(1, rounds + 1):
         below = folder / str(number)
@@ -98,7 +107,7 @@ async def bench_overload(
 
 
 class _Crowd:
-    """The users, over one connection."""
+    """The simulated users of the overload benchmark, who share one connection."""
 
     def __init__(self, client: Client, job: Job) -> None:
         self._client = client
@@ -110,7 +119,7 @@ class _Crowd:
         await user.send(SPACE, KEY, "work", {"steps": steps})
 
     async def at_once(self) -> tuple[float, int, int]:
-        """All users send a cheap message at the same moment. Returns how long that takes, and how many are refused or fail."""
+        """Send a cheap message from every user simultaneously. Returns the duration and the numbers rejected and failed."""
         everybody = [self._client.acting_as(f"v{number}@bench") for number in range(self._job.at_once)]
         began_s = time.perf_counter()
         ended = await asyncio.gather(*(self._work(user, 0) for user in everybody), return_exceptions=True)
@@ -118,7 +127,7 @@ class _Crowd:
         return took_s, refused, sum(isinstance(each, ClusterError) for each in ended) - refused
 
     async def measure(self) -> float:
-        """Find messages that take `work_ms`, and how many of them the leader can do in a second."""
+        """Calibrate a message that takes `work_ms`, and return how many of them the leader executes per second."""
         takes_s = await self._takes_s(PROBE_STEPS) - await self._takes_s(0)
         self._steps = steps = min(PROBE_STEPS, round(PROBE_STEPS * self._job.work_ms / 1e3 / max(1e-3, takes_s)))
         done, ends_s = 0, time.perf_counter() + BEFORE_S
@@ -141,8 +150,11 @@ class _Crowd:
         return min(took)
 
     async def offer(self, per_s: float, seconds: float) -> tuple[Offered, asyncio.Future[Any]]:
-        """Send so many messages in a second, whoever has an answer. Returns what has come of them until the last was sent, and
-        what ends when all are answered; the rest of the figures are complete then."""
+        """Send `per_s` messages per second without waiting for responses.
+
+        Returns the outcome so far, and a future that completes after the last response. The outcome's error counts and latency
+        are final only then.
+        """
         offered = Offered(per_s, 0.0, 0.0, 0, 0, 0)
         good, numbers = 0, count()
 
@@ -168,7 +180,7 @@ class _Crowd:
         return offered, asyncio.gather(*tasks)
 
     async def normal_after(self) -> float | None:
-        """How long it takes until a message of somebody else is quick again."""
+        """Return the time until another user's message has normal latency again, or None on timeout."""
         late, began_s = self._client.acting_as("late@bench"), time.perf_counter()
         while (passed_s := time.perf_counter() - began_s) < LOOKS_S:
             try:
@@ -181,7 +193,7 @@ class _Crowd:
 
 
 async def run(job: Job) -> Report:
-    """Let the crowds come."""
+    """Run all phases of one round."""
     async with connect(*job.addresses, principal="boss@bench") as client:
         await client.create(SPACE, KEY)
         crowd = _Crowd(client, job)

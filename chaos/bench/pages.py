@@ -1,11 +1,12 @@
-"""Many pages that watch documents over WebSockets: `python -m chaos.bench.pages`, the load generator of `moot bench watch`.
+"""The load generator of `moot bench watch`: many simulated browser pages that watch documents over WebSockets.
 
-It reads a `Job` as JSON from stdin, and prints a `Report` as JSON. It is a process of its own, and does as little as possible
-for each frame, so that a machine with two cores measures the nodes and not this program.
+`python -m chaos.bench.pages` reads a `Job` as JSON from stdin and prints a `Report` as JSON. It runs as a separate process and
+does minimal work per frame, so that even on two cores the result reflects the nodes and not the generator.
 
-The value of a change is the time at which it was sent. All processes of a machine have the same monotonic clock.
+Each change carries its send time as its value. All processes on a machine share the monotonic clock.
 
-On a busy machine a node waits for a processor, and so do all its pages. That says nothing about the node, so it is told apart.
+On a busy machine, a node waits in the run queue, which delays all of its pages. That delay is not the node's fault, so it is
+reported separately.
 """
 
 from __future__ import annotations
@@ -36,9 +37,9 @@ HEAVY: Final = "heavy"
 """The document of the viewers that never read."""
 CREDIT_BYTES: Final = 256 * 1024
 FIRST: Final = 50
-"""Pages that are opened before memory is measured: a node loads code for the first ones."""
+"""The number of pages opened before the baseline memory is measured, because a node loads code for the first ones."""
 OPENING: Final = 50
-"""Pages that are opened at the same time."""
+"""The number of pages opened concurrently."""
 OPEN_TIMEOUT_S: Final = 60.0
 SETTLE_S: Final = 1.0
 VALUE_BYTES: Final = 100
@@ -53,8 +54,12 @@ _TEXT, _PING, _PONG = 0x81, 0x89, 0x8A
 
 @dataclass(slots=True)
 class Job:
-    """What to run. ports: gateways; the pages are spread over them. pids: the processes of the nodes. deltas_per_s: for all
-    pages together. stuck: pages that never read.
+    """The parameters of one run of the watch load generator.
+
+    ports: the gateways over which the pages are spread.
+    pids: the process IDs of the nodes.
+    deltas_per_s: the total rate over all pages.
+    stuck: the number of pages that never read from their socket.
     """
 
     ports: list[int]
@@ -68,12 +73,14 @@ class Job:
 
 @dataclass(slots=True)
 class Report:
-    """The result. cpu_s: CPU time of each process while `deltas` came; that of the load generator is under `client`.
+    """The result of one run of the watch load generator.
 
-    own_p50_ms, own_p99_ms: the same times without those in which the page's node was ready to go on and no processor was free.
-    waited_s: how long that was for each process.
-    viewer_bytes: resident memory of the nodes for each page. stuck_bytes: the same for a page that never reads, at its highest.
-    stuck_ended_s: how long the last of these lived; 0 if there was none, -1 if one lives on.
+    own_p50_ms, own_p99_ms: the delta latencies, excluding the time that the page's node spent in the run queue.
+    viewer_bytes: the nodes' resident memory per page.
+    stuck_bytes: the peak of that value for pages that never read.
+    stuck_ended_s: the time until the last such page was disconnected; 0 if there were none, -1 if one stayed connected.
+    cpu_s: the CPU time of each process during the measurement. The generator's is under `client`.
+    waited_s: the run queue time of each process.
     """
 
     deltas: int
@@ -91,7 +98,7 @@ class Report:
 
 
 class Waiting:
-    """How long the main thread of a process has waited for a processor, as Linux counts it. Elsewhere it is always 0."""
+    """A reader for the time that a process's main thread has spent in the Linux run queue. It returns 0 on other systems."""
 
     def __init__(self, pid: int) -> None:
         self._file: int | None = None
@@ -99,15 +106,15 @@ class Waiting:
             self._file = os.open(f"/proc/{pid}/schedstat", os.O_RDONLY)
 
     def ns(self) -> int:
-        """Since its start, in nanoseconds."""
+        """Return the total since the process started, in nanoseconds."""
         return 0 if self._file is None else int(os.pread(self._file, 100, 0).split()[1])
 
 
 class Deltas:
-    """When the deltas of one node's pages came, in nanoseconds after their change was sent.
+    """A recorder of the delta latencies, in nanoseconds, of the pages that are connected to one node.
 
-    The clock is read once for everything that one look at the sockets has found: what is done here with the first frames is no
-    delay of the others.
+    It reads the clock once per event loop iteration, so that processing the first frames does not inflate the latency of the
+    others.
     """
 
     def __init__(self, waiting: Waiting) -> None:
@@ -115,22 +122,22 @@ class Deltas:
         self._loop = asyncio.get_running_loop()
         self._now: tuple[int, int] | None = None
         self._sent: dict[bytes, int] = {}
-        """For each change, how long the node had waited until then."""
+        """The node's cumulative run queue time when each change was sent."""
         self.times: list[int] = []
         self.own: list[int] = []
-        """The same without the time in which the node waited for a processor."""
+        """The latencies, excluding the node's run queue time."""
 
     def sent(self, stamp: str) -> None:
-        """A change is about to be sent."""
+        """Record that a change is about to be sent."""
         self._sent[stamp.encode()] = self._waiting.ns()
 
     def taken(self, stamps: list[bytes]) -> None:
-        """A page has these changes."""
+        """Record that a page has received these changes."""
         if self._now is None:
             self._now = time.monotonic_ns(), self._waiting.ns()
             self._loop.call_soon(self._look_again)
         now, waited = self._now
-        for stamp in filter(self._sent.__contains__, stamps):  # a first view may have an older one
+        for stamp in filter(self._sent.__contains__, stamps):  # an initial view may carry an older stamp
             took = now - int(stamp)
             self.times.append(took)
             self.own.append(took - (waited - self._sent[stamp]))
@@ -140,7 +147,7 @@ class Deltas:
 
 
 def _frame(first: int, payload: bytes) -> bytes:
-    """A frame of a client. Its mask is zero, so the payload stays as it is."""
+    """Build a client WebSocket frame. The mask is zero, so the payload is unchanged."""
     size = len(payload)
     length = bytes((0x80 | size,)) if size < 126 else bytes((0x80 | 126,)) + size.to_bytes(2, "big")
     return bytes((first,)) + length + bytes(4) + payload
@@ -154,7 +161,7 @@ def _request(port: int) -> bytes:
 
 
 def opening(number: int, document: dict[str, str], watches: int = 1, **asked: object) -> bytes:
-    """The first frame of a page: it opens a session, and watches something, as often as it is told. asked: more about that."""
+    """Build a page's first frame, which opens a session and `watches` watches. `asked` holds additional watch fields."""
     session = new_identity(time.time_ns() // 1_000_000, number.to_bytes(RANDOM_BYTES, "big"))
     watch = {"document": document, "watch": {"credit_bytes": CREDIT_BYTES, **asked}}
     first = {
@@ -170,8 +177,11 @@ def _grant(size: int) -> bytes:
 
 
 class Page(asyncio.Protocol):
-    """One page. first: its first frame. taken: is called with the times that its deltas carry. shown: done when the first view
-    has arrived.
+    """A minimal WebSocket client that simulates one browser page with open watches.
+
+    first: its first frame.
+    taken: called with the timestamps in each delta.
+    shown: completes when the first view arrives.
     """
 
     def __init__(self, port: int, first: bytes, taken: Callable[[list[bytes]], None]) -> None:
@@ -193,7 +203,7 @@ class Page(asyncio.Protocol):
             self.shown.set_exception(ConnectionError(f"a page got no view: {self._waiting[-300:]!r}"))
 
     def data_received(self, data: bytes) -> None:
-        """Take whole frames."""
+        """Process all complete frames."""
         assert self._transport is not None
         data = self._waiting + data if self._waiting else data
         at = 0
@@ -228,7 +238,7 @@ class Page(asyncio.Protocol):
 
 
 async def open_pages(ports: list[int], numbers: Iterable[int], first: Callable[[int], bytes], deltas: list[Deltas]) -> None:
-    """Open pages, some at a time, until each has its view. first: makes the first frame of each."""
+    """Open pages with bounded concurrency, and wait until each has its view. `first` builds a page's first frame."""
     free = asyncio.Semaphore(OPENING)
 
     async def one(number: int) -> None:
@@ -296,7 +306,7 @@ async def run(job: Job) -> Report:
 
 
 async def _change(client: Client, job: Job, deltas: list[Deltas]) -> None:
-    """Change the documents in turn, at an even pace, until cancelled. It does not wait for answers."""
+    """Change the documents round-robin at a fixed rate until cancelled, without waiting for responses."""
     pace_s = job.viewers / job.documents / job.deltas_per_s
     due, number = time.monotonic(), 0
     while True:
@@ -311,9 +321,9 @@ async def _change(client: Client, job: Job, deltas: list[Deltas]) -> None:
 
 
 async def _never_read(client: Client, job: Job, nodes: dict[str, psutil.Process]) -> tuple[int, float]:
-    """Memory for each page that reads nothing and asks for more all the time, and how long the last one lived."""
+    """Measure pages that grant credit but never read. Returns the peak memory per page, and the time until all were closed."""
     await client.create(SPACE, HEAVY)
-    for _ in range(HEAVY_CHANGES):  # so that logs and caches have grown before
+    for _ in range(HEAVY_CHANGES):  # warm up logs and caches before the baseline
         await client.send(SPACE, HEAVY, "put", {"value": "v" * HEAVY_BYTES})
     memory, began = _memory(nodes), time.monotonic()
     pages = [await _stuck(job.ports[number % len(job.ports)], job.viewers + number) for number in range(job.stuck)]
@@ -346,11 +356,11 @@ async def _stuck(port: int, number: int) -> socket.socket:
 
 
 def _asks_for_more(page: socket.socket) -> bool:
-    """Grant credit. Returns whether the node still keeps the connection."""
+    """Grant credit. Returns whether the connection is still open."""
     try:
         page.send(_grant(CREDIT_BYTES))
     except BlockingIOError:
-        return True  # the node does not read either
+        return True  # the node has stopped reading too
     except OSError:
         page.close()
         return False

@@ -1,7 +1,7 @@
-"""Measures live queries: how soon a list follows a change, and what that costs beside watching one document.
+"""Measures the update latency and CPU cost of live queries, compared with watching a single document.
 
-The same pages watch a list of 20 documents, and then one document, in turn, on the same three nodes. Then batches of writes are
-sent while nobody watches, and while somebody does.
+On the same cluster, the same simulated pages alternate between watching a list of 20 documents and watching one document. The
+benchmark then measures batched writes without and with a viewer.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ async def bench_query(
     seconds: float,
     repeat: int,
 ) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. watches: how many pages share one connection. Raises RunFailed."""
+    """Run the benchmark in an empty directory. `watches` is the number of pages per connection. Raises RunFailed."""
     found: dict[str, list[dict[str, Any]]] = {"list": [], "document": []}
     async with LiveCluster(folder / "moot", nodes, shards=shards) as live:
         await live.deploy(SPACE, Path(score.__file__))

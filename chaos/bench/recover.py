@@ -1,9 +1,9 @@
-"""Measures how fast a cluster restarts when it must replay its whole log.
+"""Measures the restart time of a cluster that must replay its whole log.
 
-Checkpoints are off. Many messages are sent to one document, all nodes are killed, and all are started again.
+With checkpoints disabled, the benchmark sends many messages to one document, kills all nodes, and restarts them.
 
-restart_to_read_s    from starting the processes until a linearizable read of the last state
-replayed_per_s       replayed commands per second between the first answer of a gateway and that read. This time includes the
+restart_to_read_s    time from starting the processes until a linearizable read of the last state
+replayed_per_s       replayed commands per second between a gateway's first response and that read. This period includes the
                      election and the replication of the last entries, so the replay itself is faster.
 """
 
@@ -29,7 +29,7 @@ RECOVER_TIMEOUT_S: Final = 600.0
 
 
 async def bench_recover(folder: Path, say: Say, *, messages: int, nodes: int) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. Raises NotReached if it does not recover, ClusterError if messages are lost."""
+    """Run the benchmark in an empty directory. Raises NotReached if recovery fails, ClusterError if messages are lost."""
     async with LiveCluster(folder / "moot", nodes, shards=1, settings={"checkpoints": "off"}) as live:
         await live.deploy(SPACE, example(SPACE))
         say(f"sending {messages} messages to one document")

@@ -1,10 +1,10 @@
-"""The document type of `moot bench links`: it passes on the largest number that it has heard of."""
+"""The document type of `moot bench links`, which propagates the largest number that it has received."""
 
 from cluster import Command, Document, anyone, field, link, on, read
 
 
 class Relay(Document):
-    """One of a chain or a ring. A ring comes to rest when all have the same number."""
+    """A document in a chain or ring that exports the maximum of its own number and its predecessor's, so a ring converges."""
 
     gate = anyone
     number: int = field.public(0)

@@ -1,6 +1,6 @@
-"""The document type of `moot bench runaways`: each document has one bug, in a handler, a view or a policy.
+"""The document type of `moot bench runaways`. Each document has one runaway bug in a handler, a view or a policy.
 
-With the meter's charges switched off, none of these functions ends by itself.
+With step metering disabled, none of these functions terminates in a reasonable time.
 """
 
 from __future__ import annotations
@@ -14,10 +14,12 @@ from cluster import Command, Document, Principal, Record, Table, field, on, read
 
 NEVER = 10**15
 VICTIM = "victim@bench"
-"""The principal for whom gates run away."""
+"""The principal for which the gate triggers the bug."""
 
 
 class Row(Record):
+    """A table row for the bugs that scan or write rows."""
+
     amount: int = 0
 
 
@@ -175,7 +177,11 @@ BUGS: dict[str, Callable[[Bug], None]] = {
 
 
 class Bug(Document):
-    """name: of a function in BUGS. place: what calls it."""
+    """A document that runs one non-terminating function from a chosen place in its code.
+
+    name: a key of BUGS.
+    place: where the function is called, such as "handler", "view" or "gate".
+    """
 
     @read.gate
     def admits(self, who: Principal) -> bool:

@@ -1,7 +1,7 @@
-"""Measures how long a document waits while its neighbours on the same shard run away: `moot bench runaways`.
+"""Measures a document's latency while other documents in its shard run non-terminating code: `moot bench runaways`.
 
-The meter's charges are switched off, so only the guard ends a runaway. One client sends to the neighbour without a pause, while
-another triggers the runaways one after the other.
+Step metering is disabled, so only the time and memory guard stops the runaway code. One client sends continuously to the
+healthy neighbour while another triggers the runaways sequentially.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ SPACE: Final = "bug"
 NEIGHBOUR: Final = ("counter", "neighbour")
 SETTINGS: Final[dict[str, str | int]] = {"meter_hook": 1, "placement": "off"}
 PAUSE_S: Final = 0.02
-"""Between two messages to the neighbour."""
+"""The interval between messages to the neighbour."""
 _SHOWN: Final = {"view": "summary", "field policy": "total", "row policy": "rows", "gate": "summary"}
 """The member of the view that each kind of read guards or computes."""
 
 
 class Case(NamedTuple):
-    """A function of `runaway_document.BUGS`, and what calls it."""
+    """One runaway to trigger: the name of a function in `runaway_document.BUGS`, and the place that calls it."""
 
     name: str
     place: str
@@ -58,7 +58,7 @@ CASES: Final = _cases()
 
 
 async def bench_runaways(folder: Path, say: Say, *, count: int) -> dict[str, Any]:
-    """Run so many of CASES in an empty folder, with the default limits. Raises RunFailed."""
+    """Run `count` of the CASES in an empty directory, with the default limits. Raises RunFailed."""
     async with LiveCluster(folder, shards=1, settings=SETTINGS) as live:
         await prepare(live)
         rows = await run_away(live, [CASES[place * len(CASES) // count] for place in range(count)], say)
@@ -74,9 +74,9 @@ async def prepare(live: LiveCluster) -> None:
 
 
 async def run_away(live: LiveCluster, cases: Sequence[Case], say: Say) -> list[dict[str, Any]]:
-    """Trigger each runaway. Returns how it ended, and the neighbour's longest wait meanwhile.
+    """Trigger each runaway. Returns how each was stopped, and the neighbour's highest latency in the meantime.
 
-    Raises RunFailed if a runaway is not stopped, a node ends, or a shard halts.
+    Raises RunFailed if a runaway is not stopped, a node exits, or a shard halts.
     """
     rows = []
     async with live.client() as author, live.client() as neighbour, live.client(principal=runaway_document.VICTIM) as victim:

@@ -1,8 +1,8 @@
-"""Measures how many messages a local cluster acknowledges per second, and their latency and CPU time. Can compare with etcd.
+"""Measures the write throughput, latency and CPU cost of a local cluster, optionally compared with etcd.
 
-There are three real nodes with fsync. Messages have 100 bytes, and the client is a process of its own. For the comparison both
-clusters run at the same time and are loaded in turn, so that other work on the machine affects both alike. The results are
-medians of several runs. By default there is one Raft group and one document, as etcd has one key.
+It runs three real nodes with fsync, 100-byte messages, and a client in a separate process. For the comparison, both clusters
+run side by side and are loaded in turn, so that other load on the machine affects them equally. The results are medians of
+several runs. The default is one Raft group and one document, to match etcd's single key.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from chaos.live.processes import LiveCluster
 from cluster.local.examples import example
 
 UNLIMITED: Final = {"principal_operations_per_second": 1 << 30}
-"""Settings of a secure node that one client may load as much as it can."""
+"""The settings that lift a secure node's per-principal rate limit."""
 UNARY_IN_FLIGHT_MAX: Final = 256
 
 TOKEN_MS: Final = 86_400_000
@@ -30,15 +30,17 @@ Proof = dict[str, str]
 """For a secure cluster, `token` and `ca` of a `Job`; empty for a plain one."""
 
 Runs = dict[str, list[dict[str, Any]]]
-"""All runs with the same number of messages in flight, by their way.
+"""All runs at one concurrency level, by mode.
 
-session, unary: reports of load.py. session_tls, unary_tls: the same at a secure cluster. etcd: results of etcd.py. calls, echo:
-h2load's single calls to Moot, and to the smallest server that `grpc.aio` can make.
+session, unary: the reports of load.py.
+session_tls, unary_tls: the same for a secure cluster.
+etcd: the results of etcd.py.
+calls, echo: h2load's unary calls to Moot and to a minimal `grpc.aio` server.
 """
 
 
 def _row(in_flight: int, runs: Runs) -> dict[str, Any]:
-    """The medians for each way of sending, and their ratio to etcd."""
+    """Return the medians for each mode, and their ratios to etcd."""
     row: dict[str, Any] = {"in_flight": in_flight}
     for way in ("session", "unary"):
         if way in runs:
@@ -65,7 +67,7 @@ def _median(runs: list[dict[str, Any]], name: str) -> float:
 
 
 def _load_summary(loads: list[dict[str, Any]]) -> dict[str, Any]:
-    """Of runs of h2load."""
+    """Summarize runs of h2load."""
     return {
         "acked_per_s": round(_median(loads, "per_s")),
         "p50_ms": round(_median(loads, "p50_ms"), 3),
@@ -104,9 +106,9 @@ async def bench_send(
     etcd: bool,
     tls: bool,
 ) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. Raises RunFailed, EtcdFailed or ToolMissing.
+    """Run the benchmark in an empty directory. Raises RunFailed, EtcdFailed or ToolMissing.
 
-    tls: measure a secure cluster too, in turn with the plain one.
+    tls: also measure a secure cluster, interleaved with the plain one.
     """
 
     async def measure(live: LiveCluster, proof: Proof, in_flight: int, runs: Runs, turn: int) -> None:
@@ -181,8 +183,9 @@ def load(
     addresses: list[str] | None = None,
     proof: Proof | None = None,
 ) -> dict[str, Any]:
-    """Run the load generator once. addresses: of gateways; the load goes to the first. proof: for a secure cluster.
+    """Run the load generator once. Raises RunFailed.
 
-    Raises RunFailed.
+    addresses: the gateways. The load goes to the first.
+    proof: the credentials for a secure cluster.
     """
     return generate(Job(addresses or live.addresses, live.pids, mode, in_flight, documents, seconds, **proof or {}))

@@ -1,13 +1,13 @@
-"""Measures three small services that all have a part in every request: an order takes from the stock, and then appears on the
-page of its customer. They run as documents, led by one node or by three, and as three processes with gRPC and SQLite.
+"""Measures a request that spans three small services: an order reserves stock and then appears on its customer's page.
 
-The documents are cluster/examples/shop.py, each class in a shard of its own; between the measurements only leaders change. The
-processes are grpc_shop.py. Everything is started first and then loaded in turn, so that other work on the machine affects all
-alike. In the end the stock must lack exactly what was ordered.
+The services run as documents, led by one node or by three, and as three processes with gRPC and SQLite. The documents are
+cluster/examples/shop.py, with each class in its own shard; only the leaders change between measurements. The processes are
+grpc_shop.py. All variants are started first and then loaded in turn, so that other load on the machine affects them equally. At
+the end, the stock must have decreased by exactly the quantity ordered.
 
-p50_ms, p99_ms       from the order until its customer sees that it is confirmed; with gRPC until the call has returned
+p50_ms, p99_ms       latency from the order until the customer sees its confirmation; with gRPC, until the call returns
 cpu_us_per_request   CPU time of each process
-lines                of the services, without blank lines, comments and docstrings
+lines                lines of code of the services, excluding blank lines, comments and docstrings
 """
 
 from __future__ import annotations
@@ -45,11 +45,11 @@ FORMS: Final = {
     "grpc": "three processes with gRPC and SQLite, one copy",
 }
 CLASSES: Final = {"orders": "Order", "stock": "Stock", "pages": "Page"}
-"""By space. The documents of the first one are in shard 1, and so on."""
+"""The document class of each space. The first space's documents are in shard 1, and so on."""
 SETTINGS: Final = {"placement": "off"}
 """Leaders stay where they are during a measurement."""
 FULL: Final = 1_000_000_000
-"""What the stock has at first."""
+"""The initial stock."""
 WARM_UP_S: Final = 0.5
 TIMEOUT_S: Final = 60.0
 
@@ -59,18 +59,22 @@ Place = Callable[[], Awaitable[None]]
 
 @dataclass(slots=True)
 class Services:
-    """The three services in one form. customer: a new one, for an `async with` block. left: asks the stock what it has."""
+    """One running variant of the shop's three services, with its measurements.
+
+    customer: opens a new customer for the duration of an `async with` block.
+    left: returns the remaining stock.
+    """
 
     processes: dict[str, psutil.Process]
     customer: Callable[[], AbstractAsyncContextManager[Place]]
     left: Callable[[], Awaitable[int]]
     ordered: int = 0
     runs: dict[int, list[dict[str, Any]]] = field(default_factory=dict)
-    """By the number of orders in flight."""
+    """The results, by the number of orders in flight."""
 
 
 async def documents(live: LiveCluster, *leaders: str) -> Services:
-    """The services as documents. leaders: the nodes that lead shard 1, 2 and 3."""
+    """Set up the services as documents. `leaders` names the nodes that lead shards 1, 2 and 3."""
     shards = {shard.shard_id: shard for shard in (await live.ask(live.nodes[0], "ListShards")).shards}
     keys = {space: _keys(space, "-".join(leaders), shards[number]) for number, space in enumerate(CLASSES, 1)}
     product = next(keys["stock"])
@@ -112,26 +116,26 @@ async def documents(live: LiveCluster, *leaders: str) -> Services:
 
 
 def _keys(space: str, prefix: str, shard: Any) -> Iterator[str]:
-    """Keys of documents in a shard. They can be principals."""
+    """Generate keys that hash into a shard. Each key is also a valid principal."""
     keys = (f"{prefix}-{number}@bench" for number in count())
     return (key for key in keys if shard.hash_begin <= key_hash(space, key) < shard.hash_end)
 
 
 @asynccontextmanager
 async def processes(folder: Path) -> AsyncIterator[Services]:
-    """The services as processes, while the `async with` block runs."""
+    """Run the services as gRPC processes for the duration of an `async with` block."""
     numbers = count()
     running: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(name: str, *ports: str) -> str:
-        """Returns the port."""
+        """Start a service and return its port."""
         running[name] = process = subprocess.Popen(
             [sys.executable, "-m", "chaos.bench.grpc_shop", name, *ports],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             cwd=folder,
             env=environment_of_children(),
-            start_new_session=True,  # Ctrl-C is for this process, which ends them
+            start_new_session=True,  # only this process gets Ctrl-C, and it stops the services
         )
         assert process.stdout is not None
         return process.stdout.readline().decode().strip()
@@ -170,7 +174,7 @@ async def processes(folder: Path) -> AsyncIterator[Services]:
 
 
 async def bench_services(folder: Path, say: Say, *, levels: Sequence[int], seconds: float, repeat: int) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. levels: orders in flight. Raises RunFailed if the stock is wrong."""
+    """Run the benchmark in an empty directory. `levels` counts orders in flight. Raises RunFailed if the stock is wrong."""
     (folder / "grpc").mkdir()
     async with AsyncExitStack() as stack:
         alone = await stack.enter_async_context(LiveCluster(folder / "alone", 1, shards=len(CLASSES)))
@@ -205,7 +209,7 @@ async def bench_services(folder: Path, say: Say, *, levels: Sequence[int], secon
 
 
 async def _run(services: Services, in_flight: int, seconds: float) -> dict[str, Any]:
-    """Let one customer place orders, so many at a time."""
+    """Measure one customer who keeps `in_flight` orders in flight."""
     times: list[float] = []
 
     async def order(place: Place, until_s: float) -> None:

@@ -1,10 +1,10 @@
-"""Measures how long a handler that never ends holds its node, for each kind of operation: `moot bench steps`.
+"""Measures how long a non-terminating handler blocks its node, for each kind of operation: `moot bench steps`.
 
-Each handler repeats one operation in `while True` until its budget is used up. The time is the CPU time of the whole command,
-with its rollback, in one process. The garbage collector is off, as it is while a node runs a command.
+Each handler repeats one operation in `while True` until its step budget is exhausted. The result is the CPU time of the whole
+command, including its rollback, in one process. The garbage collector is disabled, as it is while a node runs a command.
 
-The operations are the most common ones, and some of the slowest that `python -m tests.documents.prices.survey time` finds among
-everything that authors can call. Containers have `ITEMS` items.
+The operations are the most common ones, plus some of the slowest that `python -m tests.documents.prices.survey time` finds in
+the author API. Containers have `ITEMS` items.
 """
 
 from __future__ import annotations
@@ -128,10 +128,11 @@ HANDLER: Final = """
 def bench_steps(
     tell: Callable[[str], None], *, steps: int = BUDGET, only: str = "", format: int = bundle.FORMAT
 ) -> dict[str, Any]:
-    """The seconds of a default budget for each operation, slowest first.
+    """Return the seconds that each operation takes to exhaust the default budget, slowest first.
 
-    steps: the budget that is run; the time is scaled to the default one. only: a text that the operations must contain.
-    format: of the bundle, which decides the prices.
+    steps: the budget to run. The time is scaled to the default budget.
+    only: a substring that selects operations.
+    format: the bundle format, which determines the step costs.
     """
     chosen = [operation for operation in OPERATIONS if only in operation]
     source = SOURCE + "".join(HANDLER.format(place=place, operation=each) for place, each in enumerate(chosen))

@@ -1,10 +1,9 @@
-"""Measures what callers without an account can make a node hold, and whether others get their answers meanwhile:
-`moot bench strangers`.
+"""Measures the memory that unauthenticated clients can tie up in a node, and their effect on others: `moot bench strangers`.
 
-A secure node serves pages that are open to all. Strangers have ten connections to it. Over each they begin ordinary requests
-and finish none, or read no answers: one kind after the other, and more of them as soon as the node refuses some. Beside them
-people come, each over a connection of their own and from the same address: some without a token, some with one, and a health
-check.
+A secure node serves public pages. The unauthenticated clients open ten connections, on which they start ordinary requests but
+never finish them, or never read the responses. They try one kind of request at a time, and start more whenever the node rejects
+some. Meanwhile, well-behaved visitors from the same address send requests on their own connections: some without a token, some
+with one, and a health check.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ from cluster.session.identity import RANDOM_BYTES, new_identity
 SPACE: Final = "visitors"
 PAGE: Final = f"/{SPACE}/book/"
 LARGEST_FILE: Final = "/-/moot.min.js.map"
-"""Of those that every node gives to everybody."""
+"""The largest file that every node serves without authentication."""
 LARGE: Final = "large"
 """A space with a public file of 1 MiB, and a view that is nearly as large."""
 LARGE_FILE: Final = f"/{LARGE}/one/static/file.bin"
@@ -59,20 +58,20 @@ class Large(Document, on_missing="create", page="static/index.html"):
 '''
 HOST: Final = "localhost"
 GROWTH_MIB_MAX: Final = 32
-"""What strangers may cost a node."""
+"""The maximum memory growth that unauthenticated clients may cause in a node."""
 AT_ONCE: Final = 200
 LARGE_AT_ONCE: Final = 40
-"""Requests that a connection begins at once, and large ones."""
+"""The number of large requests that a connection starts in one burst. AT_ONCE is the number of small ones."""
 AGAIN_S: Final = 2.0
 SAMPLE_S: Final = 0.05
 PATIENCE_S: Final = 10.0
-"""Whoever has no answer for so long leaves."""
+"""The clients' timeout for a response."""
 BODY: Final = bytes(250_000)
 LONG_HEADER: Final = b"y" * 3_000
 
 
 class Stranger(Link):
-    """One connection over HTTP/2. begun: how many requests."""
+    """An unauthenticated HTTP/2 connection that leaves requests unfinished or unread. `begun` counts its requests."""
 
     connection: ClientConnection
 
@@ -85,7 +84,7 @@ class Stranger(Link):
     def begin(
         self, method: bytes, path: str, body: bytes = b"", more: bytes = b"", *, whole: bool = False
     ) -> Stream[ResponseHead]:
-        """Begin a request. more: further headers. whole: whether it ends at once."""
+        """Start a request. `more` holds additional encoded headers. With `whole`, the request is sent completely."""
         named = {b":method": method, b":scheme": b"https", b":path": path.encode(), b":authority": self._authority}
         stream = self.connection.request(b"".join(literal(*each) for each in named.items()) + more, body if whole else None)
         if not whole:
@@ -95,13 +94,13 @@ class Stranger(Link):
         return stream
 
     def cut_off(self) -> None:
-        """Send half of a header block. Nothing else may follow but the rest."""
+        """Send half of a header block. HTTP/2 then allows only its continuation on this connection."""
         if not self._transport.is_closing():
             self._write()
             self._transport.write(frames.frame(frames.HEADERS, 0, frames.STREAM_ID_MAX, bytes(16_000)))
 
     def stop_reading(self) -> None:
-        """Take no answers from now on."""
+        """Stop reading responses."""
         self._transport.pause_reading()
 
     def leave(self) -> None:
@@ -120,7 +119,7 @@ class Stranger(Link):
 
 
 def _nothing(stranger: Stranger) -> None:
-    """To compare: the connections are idle."""
+    """Leave the connection idle, as a baseline."""
 
 
 def _bodies(stranger: Stranger) -> None:
@@ -145,7 +144,7 @@ def _calls(stranger: Stranger) -> None:
 
 
 def _headers(stranger: Stranger) -> None:
-    """One long header goes into the table of the node. Then each request refers to it some times."""
+    """Add one long header to the node's HPACK table, then refer to it several times in each request."""
     stranger.begin(b"GET", "/-/live", more=b"\x40" + literal(b"x", LONG_HEADER)[1:], whole=True)
     for number in range(AT_ONCE):
         stranger.begin(b"GET", "/-/live", more=literal(b"n", b"%d" % (stranger.begun + number)) + b"\xbe" * 4, whole=True)
@@ -194,7 +193,7 @@ OVER_HTTP1: Final[dict[str, Callable[[int], bytes]]] = {
     "large files, over HTTP/1.1": _files_in_a_row,
     "large views, of sessions": _views_of_a_session,
 }
-"""All that such a stranger sends to a port."""
+"""Functions that build the complete HTTP/1.1 input of one connection, given the port."""
 KINDS: Final[dict[str, Callable[[Stranger], None]]] = {
     "nothing": _nothing,
     "requests without their body": _requests,
@@ -210,7 +209,7 @@ KINDS: Final[dict[str, Callable[[Stranger], None]]] = {
 
 
 async def bench_strangers(folder: Path, say: Say, *, connections: int = 10, seconds: float) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. Returns the figures of each kind."""
+    """Run the benchmark in an empty directory. Returns the results for each kind of request."""
     async with LiveCluster(folder, 1, shards=1, secure=True) as live:
         await live.deploy(SPACE, example(SPACE))
         await live.deploy(LARGE, _large_package(folder))
@@ -221,7 +220,7 @@ async def bench_strangers(folder: Path, say: Say, *, connections: int = 10, seco
         secrets, port = FolderSecrets(live.local), int(live.addresses[0].rpartition(":")[2])
         trusted = ssl.create_default_context(cadata=secrets.authority)
         visitors = Visitors(port, trusted, secrets.token("")())
-        await visitors.come(time.monotonic() + seconds)  # the node loads what it needs for pages
+        await visitors.come(time.monotonic() + seconds)  # warm up: the node loads its page-serving code
         node = psutil.Process(live.nodes[0].pid)
         before = node.memory_info().rss
         found = {}
@@ -252,7 +251,7 @@ def _large_package(folder: Path) -> Path:
 async def _over_http1(
     kind: Callable[[int], bytes], port: int, opened: Sequence[tuple[asyncio.StreamReader, asyncio.StreamWriter]], until_s: float
 ) -> int:
-    """Ask over these connections, and read only enough to know that it is no refusal. Returns how many requests they began."""
+    """Send requests and read only enough to rule out a rejection. Returns the number of requests started."""
     for _, writer in opened:
         writer.write(kind(port))
     for reader, writer in opened:
@@ -265,7 +264,7 @@ async def _over_http1(
 
 
 async def _most(node: psutil.Process, until_s: float) -> int:
-    """The most memory that the node has."""
+    """Return the node's peak resident memory until `until_s`."""
     most = 0
     while time.monotonic() < until_s:
         most = max(most, node.memory_info().rss)
@@ -283,7 +282,7 @@ async def stranger_at(port: int) -> Stranger:
 
 
 async def _strangers(kind: Callable[[Stranger], None], port: int, opened: Sequence[Stranger], until_s: float) -> int:
-    """Keep these connections busy. Returns how many requests they began. One that the node closes comes again."""
+    """Keep these connections busy, reopening any that the node closes. Returns the number of requests started."""
 
     async def busy(stranger: Stranger) -> int:
         while time.monotonic() < until_s and stranger.connection.takes_requests:
@@ -304,7 +303,7 @@ async def _strangers(kind: Callable[[Stranger], None], port: int, opened: Sequen
 
 
 class Visitors:
-    """People who come one after the other. token: of those who have one."""
+    """Well-behaved HTTP clients that send sequential requests and record latencies and failures. Some requests use `token`."""
 
     def __init__(self, port: int, trusted: ssl.SSLContext, token: str) -> None:
         self._port = port
@@ -314,7 +313,7 @@ class Visitors:
         self.unanswered: list[str] = []
 
     async def come(self, until_s: float) -> None:
-        """Ask for a page, follow it, sign the book, and so on."""
+        """Repeatedly load a page, watch it, sign the guest book and so on, until `until_s`."""
         form = {"content-type": "application/x-www-form-urlencoded"}
         asked: list[tuple[str, str, str, dict[str, str]]] = [
             ("GET", PAGE, "", {}),
@@ -345,7 +344,7 @@ class Visitors:
         self.waits.append(time.monotonic() - began_s)
 
     def report(self) -> dict[str, Any]:
-        """How many came, and who had no answer."""
+        """Summarize the requests and their failures."""
         return {
             "visits": len(self.waits),
             "unanswered": len(self.unanswered),

@@ -1,11 +1,11 @@
-"""Measures additions to one tally: clients add at a fixed rate, and the gateway of some of them may be killed meanwhile.
+"""Measures increments of one tally. Clients add at a fixed rate, optionally while one of their gateways is killed.
 
-At the end the tally must have exactly what was added.
+At the end, the tally must equal the number of increments.
 
-added_per_s         additions that the clients made; on a busy machine they are fewer than wanted
-commands_per_s      messages that the document got
-cpu_us_per_add      CPU time of the nodes for each addition, without that of a killed one
-p50_ms, p99_ms      from an addition until its answer
+added_per_s         increments per second; on a busy machine, this is below the target rate
+commands_per_s      commands per second that the document executed
+cpu_us_per_add      CPU time of the nodes per increment, excluding a killed node
+p50_ms, p99_ms      latency from an increment until its response
 """
 
 from __future__ import annotations
@@ -26,11 +26,14 @@ KEY: Final = "home"
 TICK_S: Final = 0.002
 PATIENT: Final = Settings(operation_timeout_ms=120_000)
 BEHIND_S_MAX: Final = 0.2
-"""On a busy machine a client may come too late. It makes up for so much, and adds less often than it should beyond that."""
+"""The maximum lag that a client makes up for on a busy machine. Increments beyond that are skipped."""
 
 
 async def bench_tally(folder: Path, say: Say, *, rate: int, seconds: float, clients: int, kill_gateway: bool) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. rate: additions a second, of all clients. Raises RunFailed if the sum is wrong."""
+    """Run the benchmark in an empty directory, at `rate` increments per second in total.
+
+    Raises RunFailed if the sum is wrong.
+    """
     async with LiveCluster(folder, 3, shards=1) as live, live.client() as reader:
         await live.deploy(SPACE, Path(article.__file__))
         created = await reader.create(SPACE, KEY)
@@ -70,7 +73,7 @@ async def bench_tally(folder: Path, say: Say, *, rate: int, seconds: float, clie
 
 
 async def _add(client: Client, rate: float, until_s: float) -> tuple[int, list[float]]:
-    """Add one, at this rate. Returns how often, and how long some of the answers took, when all have come."""
+    """Increment at this rate, and wait for all responses. Returns the number of increments and a sample of latencies."""
     document, last_s = client.document(SPACE, KEY), time.perf_counter()
     added, due, sampled = 0, 1.0, []
 
@@ -89,7 +92,7 @@ async def _add(client: Client, rate: float, until_s: float) -> tuple[int, list[f
             continue
         for _ in range(count - 1):
             document.add("views")
-        sampled.append(asyncio.ensure_future(answered()))  # the last answer says that all have arrived
+        sampled.append(asyncio.ensure_future(answered()))  # the last response implies all earlier ones
         added += count
         due -= count
     return added, list(await asyncio.gather(*sampled))

@@ -1,16 +1,16 @@
-"""Measures what a command and its deltas cost as a document, its tables and its viewers grow: `moot bench views`.
+"""Measures how the cost of a command and its deltas scales with document size and viewer count: `moot bench views`.
 
-Everything runs in one process without a log and sockets: a document, its ring of changes and its fanout. Each case
-has a small and a large document, which are measured in turn, so that their ratio is right even on a busy machine:
+It runs one document, its change ring and its fanout in a single process, without a log or sockets. Each case alternates between
+a small and a large document, so that their ratio is accurate even on a busy machine:
 
     text      one keystroke into a text of 1 KB and of 1 MB, for 3 viewers
     rows      one cell of a table of 10 and of 10,000 rows, for 3 viewers: public, behind a policy on each row, and through a
               window of 50 rows behind that policy (one of the three viewers sees the new value)
     viewers   one change that one class of viewers sees, for 3 and for 1,000 viewers of 3 classes
 
-`open_us` and `close_us` with --json are what opening and closing one watch costs.
+With --json, `open_us` and `close_us` report the cost of opening and closing one watch.
 
-This does not include writing records and checkpoints; `moot bench send` measures that.
+The results exclude writing checkpoints, which `moot bench send` covers.
 """
 
 from __future__ import annotations
@@ -109,7 +109,11 @@ SETTINGS: Final = Settings(steps_max=10_000_000)
 
 
 class Bench:
-    """One document with its viewers. run_us: time of each command. push_us: time to make the deltas after it."""
+    """An in-process document with open watches, which times its commands and deltas.
+
+    run_us: the execution time of each command.
+    push_us: the time to compute the deltas after each command.
+    """
 
     def __init__(self, source: str, size: int, viewers: int) -> None:
         program = BundleLoader(SETTINGS).load(bundle.from_source(IMPORTS + source).encode())

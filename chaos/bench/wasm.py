@@ -1,10 +1,10 @@
-"""Measures the same small documents in native Python and in each language that is compiled to WebAssembly: `moot bench wasm`.
+"""Benchmarks the same small documents in native Python and in each language that compiles to WebAssembly: `moot bench wasm`.
 
-The counters are those of `moot new --lang`. Most come with their modules. Those with an interpreter in them are built first, if
-their compiler is installed. work/ has a document that calculates.
+The counters are the templates of `moot new --lang`. Most ship with a prebuilt module. Those that embed an interpreter are built
+first, if their compiler is installed. work/ contains a compute-bound document.
 
-Everything runs in one process without a log and sockets. Times are CPU time, and the languages take turns, so a busy machine
-disturbs their ratios little.
+Everything runs in one process, without a log or sockets. The results are CPU times and the languages are interleaved, so a busy
+machine has little effect on their ratios.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ WHO: Final = Principal("ann", "bench")
 
 
 OPERATIONS: Final = 100
-"""Of the document that calculates."""
+"""The number of operations per command in the compute-bound document."""
 TURN: Final = 50
-"""Commands of one language before it is the next one's turn."""
+"""The number of consecutive commands per language."""
 
 
 class Repeated:
-    """A compiled module whose next call can be made again and again. Until then it is called directly."""
+    """A wrapper around a compiled WebAssembly module that can capture one call and repeat it, to time the call in isolation."""
 
     def __init__(self, guest: Guest) -> None:
         self._guest = guest
@@ -55,7 +55,7 @@ class Repeated:
         return self._guest.call(request, fuel)
 
     def median_us(self, command: Callable[[], None], calls: int) -> float:
-        """The time of the call that a command makes."""
+        """Capture the module call that `command` makes, and return its median time over `calls` repetitions."""
         self.call = self._remember
         command()
         took = []
@@ -67,11 +67,11 @@ class Repeated:
 
 
 class Timed:
-    """A document that notes how long each command takes."""
+    """An in-process document instance that records the CPU time of each command."""
 
     def __init__(self, counter: bundle.Bundle) -> None:
         self.facts: dict[str, Any] = {}
-        """What is known about its module."""
+        """The size and compile time of its module."""
         self.command_us: list[float] = []
         self.steps = 0
         self._commands = 0
@@ -80,11 +80,11 @@ class Timed:
         code: Loadable = data
         if counter.manifest:
             _, module = module_of(counter)
-            began = time.process_time_ns()  # threads of the compiler count too
+            began = time.process_time_ns()  # include the compiler's threads
             compiled = engine().compile_module(module)
             compile_ms = round((time.process_time_ns() - began) / 1e6, 1)
             self.facts = {"module_bytes": len(module), "compile_ms": compile_ms, "native_bytes": len(compiled.native())}
-            if not isinstance(compiled, Program):  # that reads the state meanwhile, so its call cannot be made alone
+            if not isinstance(compiled, Program):  # a Program reads state during a call, so it cannot be timed in isolation
                 compiled = self._guest = Repeated(compiled)
             code = CompiledManifest(counter, bundle.code_hash(data), compiled)
         self._instance = BundleLoader().load(code).new(DocumentId("bench", "one"))
@@ -102,7 +102,7 @@ class Timed:
         self.steps = outcome.steps
 
     def found(self, commands: int) -> dict[str, Any]:
-        """The figures of its last commands."""
+        """Return the results for the last `commands` commands."""
         found = {**self.facts, "command_us": _median(self.command_us[-commands:]), "steps": self.steps}
         if self._guest is not None:
             found["call_us"] = self._guest.median_us(lambda: self.run(*self._last), commands)
@@ -110,13 +110,15 @@ class Timed:
 
 
 def bench_wasm(tell: Callable[[str], None], *, commands: int) -> dict[str, Any]:
-    """Measure all languages. tell: called with a line of text when one is compiled. `missing` has those without a compiler, and
-    what installs it. `work_us` is the time of a command with OPERATIONS. Raises InvalidBundle without the engine.
+    """Measure all languages. `tell` is called with each language's name before it is compiled.
+
+    In the result, `missing` maps each language without a compiler to its installation command, and `work_us` is the time of a
+    command with OPERATIONS operations. Raises InvalidBundle if the WebAssembly engine is not installed.
     """
     engine()
     from cluster.wasm import settings
 
-    settings.caches = False  # else a module is compiled only the first time
+    settings.caches = False  # otherwise a module is compiled only on the first run
     counters: dict[str, Timed] = {}
     missing = {}
     for lang in Language:
@@ -152,7 +154,7 @@ def _median(values: list[float]) -> float:
 
 
 def _working(lang: Language) -> bundle.Bundle:
-    """The document that calculates."""
+    """Return the bundle of the compute-bound document."""
     if lang is Language.PYTHON:
         return bundle.Bundle("work", (("work.py", WORK.joinpath("work.txt").read_bytes()),))
     module = WORK.joinpath(f"work{GUESTS[lang].suffix}.wasm").read_bytes()

@@ -1,4 +1,4 @@
-"""Measures what pages cost that watch documents over WebSockets: CPU for each delta, time until it arrives, memory."""
+"""Measures the cost of watching documents over WebSockets: CPU time per delta, delta latency, and memory per viewer."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ async def bench_watch(
     stuck: int,
     away: bool,
 ) -> dict[str, Any]:
-    """Run the benchmark in an empty folder, each time on a new cluster. Raises RunFailed.
+    """Run the benchmark in an empty directory, with a new cluster for each run. Raises RunFailed.
 
-    stuck: pages that never read, in the first run only, because it takes a minute until they are ended. away: no page is at the
-    node that leads.
+    stuck: the number of pages that never read. They are used only in the first run, because disconnecting them takes a minute.
+    away: whether to connect pages only to followers.
     """
     runs = []
     leader_cpu_us = []

@@ -1,7 +1,7 @@
-"""Measures what gossip costs one node of a large cluster: one real core, and thousands of peers that are only modelled.
+"""Measures the cost of gossip for one node of a large cluster, using one real core and thousands of modelled peers.
 
-The modelled peers answer pings, indirect pings and syncs, and ping the core as often as real peers would. When a peer crashes,
-the core is sent the suspicions that other peers would spread. The peers keep no state of their own, so ten thousand of them are
+The modelled peers respond to pings, indirect pings and syncs, and ping the core as often as real peers would. When a peer
+crashes, the core receives the suspicions that other peers would spread. The peers are stateless, so ten thousand of them are
 cheap.
 """
 
@@ -68,9 +68,12 @@ DETECTION_MS_MAX: Final = 60_000
 
 
 class ModelledCluster:
-    """The real core `n0`, and the modelled peers n1, n2 and so on.
+    """A simulated cluster of one real gossip core, `n0`, and the modelled peers n1, n2 and so on.
 
-    records: by peer. down: crashed peers. died_ms: when the core declared a peer dead. step_us: processor time of each step.
+    records: the membership record of each peer.
+    down: the crashed peers.
+    died_ms: the time at which the core declared each peer dead.
+    step_us: the CPU time of each step.
     """
 
     def __init__(self, peers: int, seed: int, loss: float) -> None:
@@ -112,7 +115,7 @@ class ModelledCluster:
     # time
 
     def run(self, duration_ms: int, until: Callable[[], bool] | None = None) -> int | None:
-        """Advance simulated time until a condition holds. Returns how long that took; None if it did not hold in time."""
+        """Advance simulated time until a condition holds. Returns the elapsed time, or None on timeout."""
         began_ms = self.now_ms
         while self._queue and self._queue[0][0] <= began_ms + duration_ms:
             self.now_ms, _, action = heapq.heappop(self._queue)
@@ -123,7 +126,7 @@ class ModelledCluster:
         return None
 
     def crash(self, count: int) -> None:
-        """Crash the first `count` peers. Other peers notice, and tell the core that they suspect them."""
+        """Crash the first `count` peers, and schedule the suspicions that other peers send to the core."""
         for number in range(1, count + 1):
             name = self._name(number)
             self.down.add(name)
@@ -208,7 +211,7 @@ class ModelledCluster:
         self._at(self.now_ms + self.random.randint(*RTT_MS), lambda: self.step(StreamReplied(request.request, data)))
 
     def _reply(self, name: NodeId, message: Message) -> Message:
-        """A peer's answer. Every peer knows all members, so a sync brings those that the core does not know yet."""
+        """Return a peer's response. Every peer knows all members, so a sync returns those that the core does not know yet."""
         if isinstance(message, Ping):
             return Ack(message.sequence, name, 1)
         if isinstance(message, SyncRequest):

@@ -1,8 +1,8 @@
-"""A simulated network for real gossip cores, with simulated time. The same seed gives the same run.
+"""A deterministic simulated network for real gossip cores. The same seed gives the same run.
 
-Faults: datagrams are lost, duplicated, reordered or delayed; partitions, also in one direction; nodes crash, restart or are
-paused; clocks run at different speeds. A paused node gets its packets and timers when it is resumed. Streams are not affected
-by loss, because TCP retransmits, but by partitions.
+It can drop, duplicate, reorder and delay datagrams; partition the network, in one or both directions; crash, restart and pause
+nodes; and skew clocks. A paused node receives its packets and timers when it resumes. Streams are affected by partitions but
+not by packet loss, because TCP retransmits.
 """
 
 from __future__ import annotations
@@ -40,10 +40,11 @@ REORDERED_MS = 100
 
 @dataclass(slots=True)
 class Host:
-    """A machine and its gossip process.
+    """A simulated machine and its gossip process.
 
-    late: events that arrived while it was paused. changes: the membership changes that it reported, with their times.
-    superseded_by: a later generation of this node that it heard of.
+    late: the events that arrived while it was paused.
+    changes: the membership changes that it reported, with their times.
+    superseded_by: the newest later generation of this node that it has learned of.
     """
 
     name: NodeId
@@ -59,12 +60,12 @@ class Host:
     datagrams_sent: int = 0
     bytes_sent: int = 0
     step_us: list[float] | None = None
-    """Processor time of each step; None if it is not measured."""
+    """The CPU time of each step, or None if it is not measured."""
     clock_rate: float = 1.0
     clock_offset_ms: int = 0
 
     def clock_ms(self, now_ms: int) -> int:
-        """What this machine's clock shows at a simulated time."""
+        """Return this machine's clock reading at a simulated time."""
         return int(now_ms * self.clock_rate) + self.clock_offset_ms
 
     def reached_ms(self, clock_ms: int) -> int:
@@ -76,11 +77,13 @@ class Host:
 
 
 class Network:
-    """A cluster of `count` nodes n0, n1 and so on. The first three are the seed nodes.
+    """A simulated gossip cluster of `count` nodes, named n0, n1 and so on. The first three are the seed nodes.
 
-    loss, duplication, reordering: the share of datagrams that are affected. skew: how much clocks run fast or slow, as a share;
-    with skew they also differ by minutes. zones: how many. met: whether all nodes know each other from the start.
-    boot_spread_ms: nodes start within this time.
+    loss, duplication, reordering: the fraction of datagrams affected.
+    skew: the maximum relative clock drift. If it is not zero, the clocks are also offset by up to five minutes.
+    zones: the number of zones.
+    met: whether all nodes know each other from the start.
+    boot_spread_ms: the period within which the nodes start.
     """
 
     def __init__(
@@ -104,7 +107,7 @@ class Network:
         self._zones = zones
         self._remembered: tuple[Alive, ...] = ()
         self.streams = True
-        """Whether streams get through. Without them, nodes have only datagrams."""
+        """Whether streams are delivered. If not, nodes can only use datagrams."""
         self.random = random.Random(seed)
         self.config = GossipConfig()
         self.hosts: dict[NodeId, Host] = {}
@@ -115,7 +118,7 @@ class Network:
         self._streams: dict[int, tuple[Host, int, int]] = {}
         self._stream_numbers = itertools.count(1)
         self._news = False
-        """Whether a host has started or changed its mind about another one since `run` looked at its condition."""
+        """Whether a host has started or changed its membership view since `run` last evaluated its condition."""
         self._names = [NodeId(f"n{number}") for number in range(count)]
         self.seeds: tuple[Endpoint, ...] = tuple((f"host-{name}", 7402) for name in self._names[:3])
         for name in self._names:
@@ -132,7 +135,7 @@ class Network:
         self[number].up = False
 
     def restart(self, number: int, *, move: bool = False) -> None:
-        """Start a new process of the node: a later generation without memory. move: it has another address."""
+        """Restart a node with a new generation and no state. With `move`, it also gets a new address."""
         host = self[number]
         host.generation += 1
         host.up, host.paused = True, False
@@ -156,7 +159,7 @@ class Network:
         self._step(host, Tick())
 
     def partition(self, *groups: Iterable[int], one_way: bool = False) -> None:
-        """Cut groups of nodes off from each other. one_way: only packets from the first group are lost."""
+        """Partition groups of nodes from each other. With `one_way`, only packets from the first group are dropped."""
         sides = [[self[number].name for number in group] for group in groups]
         for first, second in itertools.permutations(sides, 2):
             if not one_way or first is sides[0]:
@@ -168,9 +171,9 @@ class Network:
     # time
 
     def run(self, duration_ms: int, until: Callable[[], bool] | None = None) -> int | None:
-        """Advance simulated time until a condition holds. Returns how long that took; None if it did not hold in time.
+        """Advance simulated time until a condition holds. Returns the elapsed time, or None on timeout.
 
-        until: depends only on which hosts run, and on what they hold of each other.
+        `until` must depend only on which hosts are running and on their membership views.
         """
         start_ms = self.now_ms
         end_ms = start_ms + duration_ms
@@ -241,7 +244,7 @@ class Network:
 
     def _step(self, host: Host, event: Event) -> Effects:
         deadline_ms = host.core.deadline_ms
-        if host.step_us is None:  # reading the processor time takes as long as many a step
+        if host.step_us is None:  # reading the CPU time costs as much as a typical step
             effects = host.core.step(event, host.clock_ms(self.now_ms))
         else:
             began = time.thread_time()
@@ -306,7 +309,7 @@ class Network:
         return member.state if member is not None and member.generation == subject.generation else None
 
     def everybody_sees_everybody(self) -> bool:
-        """Whether all hosts run and see each other alive."""
+        """Whether all hosts are running and consider each other alive."""
         running = self.running()
         return len(running) == len(self.hosts) and all(
             self.holds(a, b) is State.ALIVE for a in running for b in running if a is not b

@@ -1,13 +1,13 @@
-"""Runs a simulated cluster through these phases, and measures it against targets:
+"""Runs a simulated gossip cluster through the following phases, and compares the measurements with targets.
 
-    join         all nodes start within a second and know only three seed nodes (optional; else all know each other)
-    calm         no faults except the loss of datagrams
-    faults       one node is paused for two seconds; meanwhile one node cannot send to another
-    crashes      one node in a hundred crashes, all at the same moment
-    partition    two halves are cut off until they declare each other dead; then the network heals (only up to
+    join         all nodes start within a second and know only three seed nodes (optional; otherwise all know each other)
+    calm         no faults except datagram loss
+    faults       one node is paused for two seconds, and the link from one node to another is cut
+    crashes      one node in a hundred crashes, all simultaneously
+    partition    two halves are partitioned until they declare each other dead; then the network heals (only up to
                  PARTITION_NODES_MAX nodes)
 
-The targets say how soon crashes must be noticed, that no living node may be declared dead, and how many bytes a node may send.
+The targets bound the failure detection time and each node's bandwidth, and require that no live node is declared dead.
 """
 
 from __future__ import annotations
@@ -36,7 +36,11 @@ LOOK_EVERY_MS: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What to simulate. seconds: simulated length of the phases calm and faults together. The other options: see `Network`."""
+    """The parameters of a gossip simulation.
+
+    seconds: the combined simulated duration of the calm and faults phases.
+    `Network` describes the fault and zone options.
+    """
 
     nodes: int = 3
     seconds: float = 60.0
@@ -51,7 +55,10 @@ class Plan:
 
 @dataclass(slots=True)
 class Figures:
-    """The measurements of one run. detections: by crashed node, how long each other node took to declare it dead (ms)."""
+    """The measurements of one gossip simulation run.
+
+    detections: for each crashed node, the milliseconds that each other node took to declare it dead.
+    """
 
     seed: int
     join_s: float | None
@@ -68,10 +75,11 @@ class Figures:
 
 
 def targets(nodes: int) -> dict[str, float]:
-    """The targets for a cluster of this size.
+    """Return the targets for a cluster of this size.
 
-    detection_p99_s: time until a crash is noticed, 99th percentile. agreement_s: time between the first and the last node that
-    notices. calm_bytes, peak_bytes: what a node sends per second, without faults and at most.
+    detection_p99_s: the 99th percentile of the time to detect a crash.
+    agreement_s: the time between the first and the last node detecting it.
+    calm_bytes, peak_bytes: the bytes that a node sends per second, without faults and at the peak.
     """
     detection = 3.0 if nodes <= 5 else 8.0 if nodes <= 100 else 15.0
     return {
@@ -84,7 +92,7 @@ def targets(nodes: int) -> dict[str, float]:
 
 
 class Simulation:
-    """Runs a plan with one seed."""
+    """One run of the gossip simulator, which takes a cluster through all phases of a `Plan` with one seed."""
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
@@ -138,7 +146,7 @@ class Simulation:
     def _calm(self) -> list[float]:
         """Returns how many bytes each node sends per second."""
         duration_ms = int(self.plan.seconds * 500)
-        self.network.run(2_000)  # packets about the start are over
+        self.network.run(2_000)  # let the startup traffic subside
         before = {host.name: host.bytes_sent for host in self.network.hosts.values()}
         self.network.run(duration_ms)
         return [(host.bytes_sent - before[host.name]) * 1000 / duration_ms for host in self.network.hosts.values()]
@@ -184,7 +192,7 @@ class Simulation:
     # measurements
 
     def _until(self, holds: Callable[[], bool], within_ms: int) -> tuple[int | None, int]:
-        """Run until a condition holds. Returns how long that took, and the most bytes that a node sent in one second."""
+        """Run until a condition holds. Returns the elapsed time, and the most bytes that any node sent in one second."""
         peak = 0
         began_ms = second_ms = self.network.now_ms
         before = {host.name: host.bytes_sent for host in self.network.hosts.values()}
@@ -224,9 +232,9 @@ def collector_off() -> Iterator[None]:
 
 
 def simulate(plan: Plan, seeds: int = 1, advance: Callable[[], None] = lambda: None) -> dict[str, Any]:
-    """Run a plan with `seeds` seeds, from the plan's seed on. Returns measurements with stable keys; `met` has the targets met.
+    """Run a plan with `seeds` consecutive seeds, starting at the plan's seed. `advance` is called after each seed.
 
-    advance: called after each seed.
+    Returns measurements with stable keys. `met` reports which targets were met.
     """
     began = time.process_time()
     found: list[Figures] = []
@@ -239,7 +247,7 @@ def simulate(plan: Plan, seeds: int = 1, advance: Callable[[], None] = lambda: N
 
 
 def summary(nodes: int, found: list[Figures]) -> dict[str, Any]:
-    """Combine the runs of one plan. Times and steps of all runs are taken together."""
+    """Aggregate the runs of one plan. Percentiles are computed over the samples of all runs."""
     times = sorted(each for one in found for several in one.detections for each in several)
     spreads = [max(several) - min(several) for one in found for several in one.detections if several]
     step_us = sorted(each for one in found for each in one.step_us) or [0.0]
@@ -278,6 +286,6 @@ def summary(nodes: int, found: list[Figures]) -> dict[str, Any]:
 
 
 def _worst(values: list[float | None]) -> float | None:
-    """The largest value; None if there is none. `converged` says whether something never happened."""
+    """Return the largest value that is not None, if any. Timeouts are reported separately, by `converged`."""
     known = [value for value in values if value is not None]
     return max(known) if known else None

@@ -1,55 +1,55 @@
-"""Mutation tests of the simulator: bugs are planted in the real code, one at a time, and the simulator must find each of them.
+"""Mutation tests of the simulator. Each mutant patches one bug into the real code, and the simulator must detect it.
 
-mutant.py          a planted bug, and the patch that plants it
-reach.py           the seeds in which a bug can show
-meant.py           the checkers that are meant to find it
-hunt.py            runs seeds with a bug planted until a checker reports it
-results.py         keeps results in a file, and prints them as a table
+mutant.py          the definition of a mutant, and the patching mechanism
+reach.py           filters for the seeds that can expose a mutant
+meant.py           the checkers that are expected to detect each layer's mutants
+hunt.py            runs seeds against a mutant until a checker detects it
+results.py         saves results to a file and prints them as a table
 
-The bugs, by layer:
-elections.py       votes, terms, and when a leader steps down
-consensus.py       appending, acknowledging and committing; the order of writing, syncing and sending
-membership.py      configurations, moves and leadership transfers
-placement.py       where replicas are placed
-trust.py           who gets new secrets
-splits.py          splitting shards
-leases.py          reads answered under a lease
-sleeping.py        quiescent groups
-archive.py         shipping to the archive, and keeping logs for it
-shelving.py        leaving documents to the archive, and bringing them back
-files.py           keeping large files
-storage.py         damage, read errors, and what is written when
-documents.py       apply, replay, records, sessions and visibility
-healing.py         finding and healing replicas that differ
-snapshots.py       compaction, old history, snapshot transfer and installation
-keeping.py         history and code for the replicas and nodes that take over
+The mutants, by layer:
+elections.py       votes, terms and leader step-down
+consensus.py       appending, acknowledging and committing; the order of writes, fsyncs and sends
+membership.py      configuration changes, replica moves and leadership transfers
+placement.py       replica placement
+trust.py           rotation of cluster secrets
+splits.py          shard splits
+leases.py          lease-based reads
+sleeping.py        quiesced Raft groups
+archive.py         shipping to the archive, and retaining logs for it
+shelving.py        offloading and loading cold documents
+files.py           large files
+storage.py         corruption, read errors and write ordering
+documents.py       apply, replay, checkpoints, sessions and visibility
+healing.py         detection and repair of diverged replicas
+snapshots.py       compaction, history truncation, snapshot transfer and installation
+keeping.py         transfer of history and code to new replicas and nodes
 telling.py         reads, watches and routing
-privacy.py         leaks that the generated classes of chaos/privacy/ find without the simulator
-leaks.py           hidden values that reach viewers, in the seeds with two worlds
+privacy.py         information leaks that chaos/privacy/ detects without the simulator
+leaks.py           information leaks to viewers, detected in seeds with two worlds
 passing.py         presence values and events
-connections.py     telling documents who watches them
-upgrades.py        new versions of a document's code
+connections.py     connect and disconnect notifications
+upgrades.py        document code upgrades
 by_hand.py         repairs, forks, thaws and erasures by an operator
 waiting.py         alarms, asks and clocks
-working.py         functions that answer asks
-links.py           what documents have of others
-sends.py           what documents send each other
-flows.py           functions of documents that wait
-instances.py       what is kept of modules in WebAssembly
-adding.py          what clients add to tallies
-aggregates.py      what is counted over all documents
-following.py       pages of them that clients watch
-balances.py        what spaces pay for
-overload.py        whose commands come next, and what is refused
-settings.py        what owners set for their spaces
-clients.py         the client's half of the session protocol
-letting_in.py      who is let in
-tracing.py         steps of traced commands
+working.py         workers that answer asks
+links.py           links between documents
+sends.py           messages between documents
+flows.py           flows (durable workflows)
+instances.py       reuse of WebAssembly instances
+adding.py          increments of tallies
+aggregates.py      aggregates
+following.py       live queries on aggregates and indexes
+balances.py        usage accounting and balances
+overload.py        fair scheduling and load shedding
+settings.py        settings of spaces
+clients.py         the client side of the session protocol
+letting_in.py      authentication
+tracing.py         request tracing
 disasters.py       isolations, aborts and recoveries, in scripted disasters
 restores.py        restores, audits and retention, in scripted disasters
 
-Each bug was found in some other system, or is a known trap of Raft, or once was a bug of Moot. README.md beside this file says
-which is which, and which bugs cannot be planted.
+Each mutant reproduces a bug from another system, a known Raft pitfall, or a former bug in Moot. README.md in this package gives
+their origins, and lists the bugs that cannot be expressed as mutants.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Planted bugs in what nodes merge for the clients that add to tallies."""
+"""Mutants in the coalescing of tally increments."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in what spaces are charged for, and in when they may write no more."""
+"""Mutants in usage accounting and the enforcement of prepaid balances."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in what operators do to documents: repairs, forks, thaws and erasures."""
+"""Mutants in operator actions on documents: repairs, forks, thaws and erasures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in the client's half of the session protocol."""
+"""Mutants in the client side of the session protocol."""
 
 from __future__ import annotations
 

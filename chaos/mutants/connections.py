@@ -1,4 +1,4 @@
-"""Planted bugs in telling documents who watches them."""
+"""Mutants in the connect and disconnect notifications that documents receive about their viewers."""
 
 from __future__ import annotations
 

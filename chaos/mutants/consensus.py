@@ -1,4 +1,4 @@
-"""Planted bugs in the replicated log: appending, acknowledging, committing, and the order of writing, syncing and sending."""
+"""Mutants in log replication: appending, acknowledging, committing, and the order of writes, fsyncs and sends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in votes and terms, PreVote and CheckQuorum, and in the groups that heartbeats list."""
+"""Mutants in leader election: votes, terms, PreVote, CheckQuorum, and the lists of groups in heartbeats."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in keeping large files."""
+"""Mutants in the storage and replication of large files."""
 
 from __future__ import annotations
 

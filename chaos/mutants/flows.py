@@ -1,4 +1,4 @@
-"""Planted bugs: functions of documents that wait."""
+"""Mutants in flows, the durable workflows of documents."""
 
 from __future__ import annotations
 

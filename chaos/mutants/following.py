@@ -1,4 +1,4 @@
-"""Planted bugs in aggregates, and pages of indexes, that clients watch."""
+"""Mutants in live queries: aggregates and index pages that clients watch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in finding and healing replicas that differ."""
+"""Mutants in the detection and repair of diverged replicas."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Plants one bug after another, and counts the seeds until a checker reports it.
+"""Runs the simulator against each mutant, and counts the seeds until a checker detects it. This search is called a hunt.
 
-A seed catches a bug if it passes without it, and fails with it by a checker that is meant to (`meant.py`). A seed that fails
-without the bug too shows a bug of the product: the result names it (`sick`), and the hunt continues.
+A seed catches a mutant if it passes without the mutant and, with it, fails in one of the expected checkers (`meant.py`). A seed
+that also fails without the mutant indicates a real bug: the result lists it under `sick`, and the hunt continues.
 
-Seeds are run in order. Those in which the bug cannot show (`Mutant.reach`) are skipped and not counted. A bug with
-a recorded case (`Mutant.case`) is hunted there, on the test kit.
+Seeds run in order. Seeds that cannot expose the mutant (`Mutant.reach`) are skipped and not counted. A mutant with a recorded
+privacy case (`Mutant.case`) is run against that case on `simulate()` instead.
 """
 
 from __future__ import annotations
@@ -39,11 +39,15 @@ VERDICTS_KEPT = 4096
 
 @dataclass(frozen=True, slots=True)
 class Caught:
-    """The result of a hunt.
+    """The result of running simulator seeds against one mutant until a checker detects it.
 
-    reach: what the seeds had to have; empty for all seeds. seeds: how many were run. seconds: processor time, including the
-    runs without the bug. seed: the one that caught the bug; None if it was missed. checker, what: the checker that failed, and
-    its message. sick: seeds that fail without the bug too. stumbled: seeds that fail with it, by another checker.
+    reach: the name of the seed filter; empty if all seeds were eligible.
+    seeds: the number of seeds run.
+    seconds: the CPU time, including the runs without the mutant.
+    seed: the seed that detected the mutant, or None if it survived.
+    checker, what: the checker that failed, and its message.
+    sick: the seeds that also fail without the mutant.
+    stumbled: the seeds that fail with the mutant, but in an unexpected checker.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Planted bugs in what nodes keep of modules in WebAssembly between two calls."""
+"""Mutants in the reuse of WebAssembly instances between calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in bringing history and code to the replicas and nodes that take over."""
+"""Mutants in the transfer of document history and code to new replicas and nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted leaks in the way that a leader serves viewers. Only the comparison of two worlds counts as finding them."""
+"""Mutants that leak hidden values from a leader to viewers. Only the two-world noninterference check counts as detection."""
 
 from __future__ import annotations
 
@@ -37,6 +37,8 @@ def record_policy_admits_all(patch: Patch) -> None:
 def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
     @dataclass(frozen=True)
     class Step:
+        """A replacement for the fanout's patch cache key that ignores `afresh` in comparisons."""
+
         held: Sight
         sight: Sight
         epoch: int

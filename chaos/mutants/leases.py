@@ -1,4 +1,4 @@
-"""Planted bugs in leases: a leader answers reads although another leader may already exist."""
+"""Mutants in leader leases, which let a leader serve reads when another leader may already exist."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in the decisions about who is let in."""
+"""Mutants in authentication: token revocation and issuer keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in what documents have of others."""
+"""Mutants in links, a document's copies of other documents' exports."""
 
 from __future__ import annotations
 

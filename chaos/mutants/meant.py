@@ -1,10 +1,11 @@
-"""The checkers that are meant to find the bugs of each layer.
+"""The checkers that are expected to detect the mutants of each layer.
 
-A run with a bug can also fail by accident: a checker of something else stumbles, or the simulator raises. That says nothing of
-the checker that has to see this bug, and it may be a real bug that the planted one only led to. So a hunt goes on then.
+A run with a mutant can also fail incidentally, in an unrelated checker or with an exception in the simulator. Such a failure
+does not validate the intended checker, and may be a real bug that the mutant merely exposed. It therefore does not count as
+detection, and the search continues.
 
-"liveness" is what never catches up, or never pauses. "assertions" and "processes" are the product's own checks, and those in
-documents.
+"liveness" covers runs that never catch up or never become idle. "assertions" and "processes" cover the assertions in Moot
+itself and in documents.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Planted bugs in configuration changes, in moving replicas, and in leadership transfers."""
+"""Mutants in configuration changes, replica moves and leadership transfers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in whose commands a leader proposes next, and in what it refuses."""
+"""Mutants in a leader's fair scheduling of proposals and its load shedding."""
 
 from __future__ import annotations
 

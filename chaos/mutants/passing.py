@@ -1,4 +1,4 @@
-"""Planted bugs in presence values and events: what viewers are sent and no log keeps."""
+"""Mutants in presence values and events, which viewers receive but which are not logged."""
 
 from __future__ import annotations
 

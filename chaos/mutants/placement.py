@@ -1,4 +1,4 @@
-"""Planted bugs in the placement of replicas: in the decisions, and in the orders and reports that nodes exchange."""
+"""Mutants in replica placement: its decisions, and the orders and reports that nodes exchange."""
 
 from __future__ import annotations
 

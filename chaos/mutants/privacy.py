@@ -1,4 +1,4 @@
-"""Leaks that Moot once had, and guards against leaks, removed. Each is hunted in one recorded case of `chaos/privacy/`."""
+"""Mutants that reintroduce former privacy leaks or remove safeguards. Each runs against one case of `chaos/privacy/`."""
 
 from __future__ import annotations
 

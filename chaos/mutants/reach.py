@@ -1,10 +1,10 @@
-"""The seeds in which a planted bug can show.
+"""Filters that select the seeds that can expose a mutant.
 
-For example, a bug in leases cannot show in a seed without leases, so its hunt skips such seeds. The decision depends only on
-the seed's scenario, never on whether the bug is found in it.
+For example, a seed without leases cannot expose a lease bug, so it is skipped for that mutant. A filter depends only on the
+seed's scenario, never on whether the seed detects the mutant.
 
-A skipped seed does not reach the planted code, or hardly ever shows what that does. If neither is obvious, the bug is hunted in
-all seeds.
+A seed may be skipped only if it does not execute the mutated code, or almost never exposes its effect. If neither is obvious,
+the mutant runs against all seeds.
 """
 
 from __future__ import annotations
@@ -32,9 +32,11 @@ READS_MANY = 150
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """name: what the seeds have, as the table of results says it. reaches: whether a scenario has it.
+    """A filter for the simulator seeds that can expose a mutant.
 
-    suite: draws the scenarios.
+    name: a description of the selected seeds, for the results table.
+    reaches: whether a scenario is selected.
+    suite: the suite that generates the scenarios.
     """
 
     name: str

@@ -1,7 +1,7 @@
-"""Keeps the results of hunts in a file, so that a run that was stopped can be continued; and prints them as a table.
+"""Saves mutation test results to a file so that an interrupted run can resume, and prints them as a table.
 
-The file has one JSON object per line: first the conditions of the run, then each result. If a run was stopped, the last line
-can be incomplete. It is dropped, and that bug is hunted again.
+The file has one JSON object per line: first the options of the run, then one result per mutant. An interrupted run can leave an
+incomplete last line, which is dropped so that its mutant is tested again.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from chaos.mutants.hunt import Caught
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """The options of a run. One file holds only results of the same conditions."""
+    """The seed range of a mutation test run. All results in one file must use the same range."""
 
     first: int
     seeds_max: int
 
 
 class Results:
-    """An open file of results. Methods raise OSError as files do."""
+    """An append-only file of mutation test results, from which an interrupted run can resume. Methods may raise OSError."""
 
     def __init__(self, file: TextIO) -> None:
         self._file = file

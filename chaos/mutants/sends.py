@@ -1,4 +1,4 @@
-"""Planted bugs in what documents send each other."""
+"""Mutants in messages between documents."""
 
 from __future__ import annotations
 

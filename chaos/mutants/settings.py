@@ -1,4 +1,4 @@
-"""Planted bugs in the settings of spaces."""
+"""Mutants in the settings of spaces."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in leaving documents to the archive, and in bringing them back."""
+"""Mutants in offloading cold documents to the archive and loading them again."""
 
 from __future__ import annotations
 

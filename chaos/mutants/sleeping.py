@@ -1,4 +1,4 @@
-"""Planted bugs in quiescence: sleeping groups have no timers, and must still notice when something happens."""
+"""Mutants in quiescence. A quiesced Raft group has no timers, but must still wake up when necessary."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in what is deleted of logs and histories, in snapshot transfer, and in installing snapshots."""
+"""Mutants in log compaction, history truncation, and the transfer and installation of snapshots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in splitting shards."""
+"""Mutants in shard splits."""
 
 from __future__ import annotations
 

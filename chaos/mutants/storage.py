@@ -1,4 +1,4 @@
-"""Planted bugs in storage: damaged data, read errors, and what a restart finds."""
+"""Mutants in storage: corruption, read errors and crash recovery."""
 
 from __future__ import annotations
 

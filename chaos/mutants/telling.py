@@ -1,4 +1,4 @@
-"""Planted bugs in what clients are sent: reads, watches and policies, and in the routes between gateways and leaders."""
+"""Mutants in reads, watches and policies, and in the routing between gateways and leaders."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in traces."""
+"""Mutants in request tracing."""
 
 from __future__ import annotations
 

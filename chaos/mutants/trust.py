@@ -1,4 +1,4 @@
-"""Planted bugs in who gets new secrets after a node was stolen, or while one is away."""
+"""Mutants in the rotation of cluster secrets after a node is compromised, or while a node is down."""
 
 from __future__ import annotations
 

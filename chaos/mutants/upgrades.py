@@ -1,4 +1,4 @@
-"""Planted bugs in upgrading documents to new code."""
+"""Mutants in document code upgrades."""
 
 from __future__ import annotations
 

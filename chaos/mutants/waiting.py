@@ -1,4 +1,4 @@
-"""Planted bugs in alarms and asks, and in the clocks that they go by."""
+"""Mutants in alarms and asks, and in the clocks that drive them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in the questions that functions answer: how they are handed out, and what is undone."""
+"""Mutants in workers: the dispatch of asks to @worker functions, and the undoing of their work."""
 
 from __future__ import annotations
 

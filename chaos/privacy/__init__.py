@@ -1,16 +1,19 @@
-"""Checks non-interference on the test kit: two worlds that differ only in hidden values give a viewer the same bytes.
+"""Noninterference tests on `simulate()`: two worlds that differ only in hidden values must send a viewer the same bytes.
 
-classes.py     the places, rules, spellings and exits of generated classes
-source.py      writes such a class in Python
-typescript.py  the one class in TypeScript, which has all its places and rules at once
-actions.py     the scripts of episodes
-model.py       decides which values of a script are hidden, without the product's policies
-circumstances.py  what happens to the viewer during a script
-variants.py    other versions of a class, which circumstances deploy
-watcher.py     a watch whose credit and resumption an episode controls
+A *world* is one run of a generated document class. An *episode* is a script of commands (an *action*) combined with an event
+that affects the viewer's watch (a *circumstance*).
+
+classes.py     the dimensions of generated classes: places, rules, spellings and exits
+source.py      generates the Python source of such a class
+typescript.py  a single TypeScript class that combines all supported places and rules
+actions.py     the command scripts of episodes
+model.py       the oracle that decides which values of a script are hidden, independently of Moot's policies
+circumstances.py  the events that affect the viewer during a script
+variants.py    modified versions of a class, which circumstances deploy
+watcher.py     a low-level watch with explicit control over credit and resumption
 world.py       one run of one episode
-cases.py       a class with an episode, and sets of them that cover all pairs
-matrix.py      runs cases with their controls, and counts what they reached
+cases.py       test cases, and pairwise covering sets of them
+matrix.py      runs cases with their controls, and tracks coverage
 
-README.md beside this file says how to run it, and how to add a value to a dimension.
+README.md in this package explains how to run the tests and how to extend a dimension.
 """

@@ -1,16 +1,17 @@
-"""The scripts of episodes. Random commands rarely form an episode, so only the values are random.
+"""The command scripts of the privacy tests. They are handwritten with random values, because random commands rarely expose a
+leak.
 
-A script is a list of commands of the owner, each a list of steps that one handler takes:
+A script is a list of commands from the owner. Each command is a list of steps that one handler executes:
 
-    show, hide    let the viewer into the audience of the rule, or shut it out
-    write, erase  replace what is in the slot with a new value, or with a blank one
-    amend, wipe   add a new value to it, or blank it, in place
-    draft         put a new value into a private field
-    decide        the same in one world, and write nothing in the other
-    ask           ask the viewer for a word, to be inserted into the text as it is now
-    copy, move    replace what is in the slot with the draft
-    refuse        raise a refusal, which undoes the command
-    label         put a new value into a public field
+    show, hide    grant or revoke the viewer's access under the rule
+    write, erase  replace the slot's content with a new value, or with a blank one
+    amend, wipe   append a new value to the content, or blank it, in place
+    draft         store a new value in a private field
+    decide        like draft in one world, and write nothing in the other
+    ask           ask the viewer for a word, to be inserted relative to the current text
+    copy, move    replace the slot's content with the draft
+    refuse        raise a refusal, which rolls back the command
+    label         store a new value in a public field
 """
 
 from __future__ import annotations
@@ -25,13 +26,16 @@ from cluster.documents.state import StaleEdit
 from cluster.simulate import Visitor
 
 OPENING: Final = "show label write"
-"""The command before the viewer begins to watch."""
+"""The command that runs before the viewer starts watching."""
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """script: commands are separated by commas. then: what the viewer does afterwards, given the name of the slot and the index
-    at which it began to watch. fits: whether a class has what it needs.
+    """A script of the owner's commands for a privacy test, with an optional follow-up by the viewer.
+
+    script: the commands, separated by commas.
+    then: the viewer's follow-up, which receives the slot's name and the index at which the watch started.
+    fits: whether the script applies to a generated class.
     """
 
     script: str
@@ -53,7 +57,7 @@ def _takes_edits(shape: Shape) -> bool:
 
 
 def _edit_late(viewer: Visitor, slot: str, index: int) -> None:
-    """Edit by the answer to an ask, which does not pass the gate, and by a message."""
+    """Edit the text by answering an ask, which bypasses the gate, and by sending a message."""
     for ask in viewer.asks():
         with suppress(StaleEdit):
             ask.answer("late")

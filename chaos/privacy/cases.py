@@ -1,4 +1,4 @@
-"""A class with an episode, and sets of such cases that cover all pairs of values."""
+"""The cases of the privacy tests, and the generation of sets that cover all pairs of dimension values."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ Value = tuple[str, str]
 Pair = tuple[Value, Value]
 EPISODE: Final = ("action", "circumstance")
 CANDIDATES: Final = 40
-"""A cover takes the best of this many draws at each step."""
+"""The number of random candidates from which the greedy covering picks at each step."""
 
 
 class Case(NamedTuple):
-    """One episode with one class."""
+    """One privacy test case: a generated class, a script of commands, and the event that affects the viewer's watch."""
 
     shape: Shape
     action: str
@@ -32,7 +32,7 @@ class Case(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Case:
-        """Read what `str` writes. Raises ValueError unless it names a case that can run."""
+        """Parse the output of `str`. Raises ValueError unless it names a valid case."""
         names = text.split("/")
         tables: tuple[Container[str], ...] = (PLACES, RULES, SPELLINGS, EXITS, ACTIONS, CIRCUMSTANCES)
         if len(names) == len(tables) and all(name in table for name, table in zip(names, tables, strict=True)):
@@ -43,19 +43,19 @@ class Case(NamedTuple):
 
 
 def pairs_of_class(shape: Shape) -> set[Pair]:
-    """The pairs that a class stands for. One that may be refused stands only for the pairs that would cause this."""
+    """Return the pairs that a class covers. If `deploy` may reject it, it covers only the pairs that cause the rejection."""
     pairs = combinations(zip(Shape._fields, shape, strict=True), 2)
     return {pair for pair in pairs if set(shape.doubtful) <= {pair[0][0], pair[1][0]}}
 
 
 def pairs_of_episode(case: Case) -> set[Pair]:
-    """The pairs that an episode stands for: its action with its circumstance, and each of them with each value of its class."""
+    """Return the pairs that an episode covers: its action with its circumstance, and each of them with each class value."""
     action, circumstance = zip(EPISODE, case[1:], strict=True)
     return {(action, circumstance), *product(zip(Shape._fields, case.shape, strict=True), (action, circumstance))}
 
 
 def episodes_of(shape: Shape) -> list[Case]:
-    """All episodes that a class can have."""
+    """Return all episodes that apply to a class."""
     actions = [name for name, action in ACTIONS.items() if action.fits(shape)]
     circumstances = [name for name, circumstance in CIRCUMSTANCES.items() if circumstance.fits(shape)]
     return [Case(shape, *names) for names in product(actions, circumstances) if CIRCUMSTANCES[names[1]].takes(names[0])]
@@ -63,19 +63,19 @@ def episodes_of(shape: Shape) -> list[Case]:
 
 @cache
 def all_shapes() -> Sequence[Shape]:
-    """Every class that can be written."""
+    """Return every valid combination of class dimensions."""
     return [shape for names in product(PLACES, RULES, SPELLINGS, EXITS) if (shape := Shape(*names)).is_possible]
 
 
 def required_pairs() -> set[Pair]:
-    """What a run must reach: all pairs of place, rule, spelling and exit, and all pairs of action and circumstance."""
+    """Return the required coverage: all pairs of place, rule, spelling and exit, and all pairs of action and circumstance."""
     pairs = product(product(EPISODE[:1], ACTIONS), product(EPISODE[1:], CIRCUMSTANCES))
     episodes = {(action, circumstance) for action, circumstance in pairs if CIRCUMSTANCES[circumstance[1]].takes(action[1])}
     return episodes.union(*map(pairs_of_class, all_shapes()))
 
 
 def covering_shapes(chance: random.Random) -> Iterator[Shape]:
-    """Classes that have all pairs of place, rule, spelling and exit. The choice is greedy."""
+    """Greedily yield classes that together cover all pairs of place, rule, spelling and exit."""
     having: dict[Pair, list[Shape]] = {}
     for shape in all_shapes():
         for pair in pairs_of_class(shape):

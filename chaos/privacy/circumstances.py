@@ -1,7 +1,7 @@
-"""What happens to the viewer's watch while the owner runs a script.
+"""The events that affect the viewer's watch while the owner runs a script.
 
-Each function returns whether the product really took the path that it is named after. A gate that ends the watch can prevent
-that, and so can a class whose viewers never form a crowd.
+Each function returns whether Moot actually took the code path that the function is named after. It may not, if a gate ends the
+watch or if the class's viewers never form a watch group.
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ from cluster.shard.reads.viewers import USUAL_CROWDS
 
 @dataclass(frozen=True, slots=True)
 class Circumstance:
-    """play: runs the script. fits: whether a class has what it needs. only: the one action that it is paired with, if
-    it acts after the script and needs a value that is still hidden then.
+    """An event, such as a reconnect or an upgrade, that affects the viewer's watch during a privacy test's script.
+
+    play: runs the script with the event.
+    fits: whether the event applies to a generated class.
+    only: the single action to pair it with, if it occurs after the script and needs a value that is still hidden then.
     """
 
     play: Callable[[World, Script], bool]
@@ -59,7 +62,7 @@ def _out_of_credit(world: World, script: Script) -> bool:
 
 
 def _resumes(world: World, script: Script, *, together: bool, restart: bool = False, upgrade: bool = False) -> bool:
-    """together: in one batch, behind the owner, who left at the same position. Otherwise the owner keeps watching."""
+    """With `together`, the owner disconnects at the same position and resumes first in the same batch; otherwise it stays."""
     index = world.viewer.position[1]
     world.viewer.drop()
     if together:
@@ -75,10 +78,10 @@ def _resumes(world: World, script: Script, *, together: bool, restart: bool = Fa
 
 
 def _guesses_a_position(world: World, script: Script) -> bool:
-    """The viewer resumes at the position of a hidden value, where it has never been. The owner has stopped reading there."""
+    """Resume a viewer at the position of a hidden value, which it never saw. The owner's watch is stalled at that position."""
     hidden = next(number for number, steps in enumerate(script, 1) if any(step.is_hidden for step in steps))
     world.run_each(script[:hidden])
-    world.owner.position = NOWHERE  # the leader keeps the whole view that it sends
+    world.owner.position = NOWHERE  # forces a full view, which the leader caches
     world.owner.open(credit_bytes=1)
     world.subject.settle()
     guesser = Watcher(world.subject, VIEWER)
@@ -120,7 +123,7 @@ def _upgrade(world: World, script: Script) -> bool:
 def _deploy(world: World) -> None:
     assert world.code.upgraded is not None, "only classes with versions fit"
     world.subject.deploy(world.code.upgraded())
-    world.subject.visitor(OWNER).view()  # a document takes up new code when it is used
+    world.subject.visitor(OWNER).view()  # a document is upgraded on its next use
 
 
 def _created_again(world: World, script: Script) -> bool:
@@ -153,7 +156,7 @@ def _deploy_while_dormant(world: World, code: type[Document]) -> None:
 
 
 def _linked_again(world: World, script: Script) -> bool:
-    """A team lets the viewer in. The viewer leaves it while the document does not link to it."""
+    """Grant access through a linked team, and remove the viewer from the team while the document is not linked to it."""
     variant, owner = _variant(world, "shared with a team"), world.subject.visitor(OWNER)
     world.subject.deploy(variant.Subject)
     team = world.subject.beside(variant.Team).visitor(OWNER)
@@ -167,7 +170,7 @@ def _linked_again(world: World, script: Script) -> bool:
 
 
 def _late_link(world: World, script: Script) -> bool:
-    """A document links to the export after a deployment has excluded it, and shows the viewer all that it ever got."""
+    """Link to the export after a deployment has revoked access, from a document that shows the viewer all it has received."""
     variant = _variant(world, "exported to a latecomer")
     world.subject.deploy(variant.Subject)
     world.run_each(script)
@@ -177,14 +180,14 @@ def _late_link(world: World, script: Script) -> bool:
 
 
 def _opened_aggregate(world: World, script: Script) -> bool:
-    """One deployment masks the export, adds a measure and lets the viewer ask."""
+    """Deploy a version that simultaneously masks the export, adds a measure and lets the viewer query the aggregate."""
     world.run_each(script)
     _deploy_while_dormant(world, _variant(world, "masked and opened").Subject)
     return not world.subject.aggregate("Totals", by=VIEWER).complete
 
 
 def _unlisted_key(world: World, script: Script) -> bool:
-    """Hidden values are the keys of documents that export nothing. The viewer may not list them, and resumes their feed."""
+    """Use hidden values as keys of documents that export nothing. The viewer, who may not list them, resumes their feed."""
     diary = _variant(world, "beside a diary").Diary
     diaries = world.subject.beside(diary)
     diaries.visitor(OWNER).send("publish", {"title": "open"})
@@ -193,7 +196,7 @@ def _unlisted_key(world: World, script: Script) -> bool:
     world.run_each(script)
     for key in (step.value for steps in script for step in steps if step.is_hidden):
         diaries.beside(diary, key=key)
-    _restart(world)  # a new leader repeats all documents that changed, also those that export nothing
+    _restart(world)  # a new leader resends all changed documents, even those that export nothing
     try:
         diaries.feed("Diaries", after=token, by=VIEWER)
     except PermissionDenied:

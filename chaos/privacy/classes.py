@@ -1,6 +1,7 @@
-"""The four dimensions of a generated class: where a secret is, what hides it, how that is written, and how it could leave.
+"""The four dimensions of a generated document class: a secret's place, the rule that hides it, the rule's spelling, and the
+exit through which the secret could leak.
 
-Each class has one slot for secrets. Values here are fragments of its source, which `source.py` puts together.
+Each class has one field for secrets, called the slot. The values here are source fragments, which `source.py` assembles.
 """
 
 from __future__ import annotations
@@ -16,13 +17,18 @@ from cluster.errors import PermissionDenied
 from cluster.simulate import Simulation
 
 OWNER: Final = "ann@acme"
-"""Sends the commands, and may see all that has a policy."""
+"""The principal that sends the commands and passes every policy."""
 VIEWER: Final = "bob@acme"
 
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """The type of a secret. made: one from the text `value`. amend, wipe: change the one at `{0}` in place. copy: of it."""
+    """Source fragments for one type of secret value in a generated class.
+
+    made: an expression that builds a secret from the string `value`.
+    amend, wipe: statements that extend and blank the secret at `{0}` in place.
+    copy: an expression that copies it.
+    """
 
     type: str
     default: str
@@ -39,7 +45,7 @@ TEXT: Final = Leaf("Text", '""', "Text(value)", "{0}.append(value)", "{0}.splice
 EDITED: Final = replace(
     TEXT, amend="{0}.edit([(0, 0, value)], base=ctx.index)", wipe='{0}.edit([(0, len({0}), "")], base=ctx.index)'
 )
-"""Viewers get the very splices of edits with a base, so only these could show what was there between two positions."""
+"""Only edits with a base reach viewers as their original splices, so only they could reveal intermediate text."""
 TALLY: Final = Leaf("Tally", "0", "Tally(len(value))", "{0} += len(value)", "{0} -= {0}.value", "Tally({0}.value)")
 FILE: Final = Leaf(
     "Blob | None", "None", 'Blob(value.encode(), "text/plain")', '{0} = Blob(value.encode(), "text/plain")', "{0} = None", "{0}"
@@ -48,8 +54,12 @@ FILE: Final = Leaf(
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """What holds the record `Note`, which has the secret. store: puts `note` into the holder at `{0}`. note: finds it there.
-    options: of the field. begin: fills it with other notes.
+    """Source fragments for a container of the record `Note`, which holds the secret in a generated class.
+
+    store: a statement that stores `note` in the container at `{0}`.
+    note: an expression that retrieves it.
+    options: additional arguments for the field's declaration.
+    begin: a statement that fills the container with other notes.
     """
 
     type: str
@@ -74,7 +84,8 @@ TABLE: Final = Holder("Table[Note]", _REPLACE_ROW, "list({0})[-1]")
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where the secret is. Without a holder it is a field by itself, unless its rule needs a record.
+    """The location of the secret in a generated class. Without a holder, it is a top-level field, unless its rule needs a
+    record.
 
     keyed: the secret is the key of its row, so it cannot change in place.
     plain_draft: the draft is a string, so that the class has no other field of the secret's type.
@@ -108,7 +119,7 @@ PLACES: Final = {
 
 
 class Level(Enum):
-    """What a rule is declared on."""
+    """The level at which a visibility rule is declared: the gate, a field, a table row, or a field of a record."""
 
     GATE = auto()
     FIELD = auto()
@@ -118,12 +129,14 @@ class Level(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """What hides the secret. condition: the body of its policy; without one the secret is private. gates: a gate that
-    asks the policy `may_see`, and an open one of the same name. only_at_exit: the field is private, so the exit is the only
-    part of the class that asks a policy.
+    """The visibility rule that hides the secret in a generated class.
 
-    Every condition is meant to admit the owner, and the viewer between the steps `show` and `hide`. That is all that the model
-    knows of a rule.
+    condition: the body of its policy. Without one, the secret is private.
+    gates: the source of a gate that calls the policy `may_see`, and of an open gate with the same name.
+    only_at_exit: the field is private, so only the exit evaluates a policy.
+
+    Every condition must admit the owner, and must admit the viewer between the steps `show` and `hide`. The oracle in
+    `model.py` assumes nothing else about a rule.
     """
 
     level: Level
@@ -133,7 +146,7 @@ class Rule:
 
 
 IS_MEMBER: Final = "who == self.owner or who in self.members"
-"""For the owner it never reads `members`."""
+"""Short-circuits for the owner, without reading `members`."""
 _GATE: Final = "@read.gate\ndef enter(self, who: Principal) -> bool:\n    return {}\n"
 RULES: Final = {
     "private field": Rule(Level.FIELD),
@@ -150,12 +163,16 @@ RULES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Spelling:
-    """How a rule is written: the classes that make up `{name}`, a subclass of `{parent}`.
+    """One syntactic way to declare a visibility rule, as a source template for the class `{name}` that derives from `{parent}`.
 
-    {policies}, {declared}: the rule as it is meant. {wide}, {public}: the same names, admitting everybody. {annotated}: the
-    declaration inside `Annotated`. {head}, {rest}: the other members. {policy}: the name of the policy that takes (self, who).
+    {policies}, {declared}: the intended policies and field declaration.
+    {wide}, {public}: the same names, but open to every viewer.
+    {annotated}: the declaration inside `Annotated`.
+    {head}, {rest}: the other members.
+    {policy}: the name of the policy that takes (self, who).
 
-    mistaken: the rules for which it is a mistake that `deploy` may refuse. It is then written only for reads of a plain field.
+    mistaken: the rules for which this form is an authoring mistake that `deploy` may reject. It is then generated only for
+    reads of a plain field.
     """
 
     classes: str
@@ -212,14 +229,18 @@ SPELLINGS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """A way out of the document, beside its watch.
+    """A channel other than the watch through which a secret could leak from a generated class, such as a response or an export.
 
-    channel: how the viewer's recording names it. ask: what the viewer does to get it. members: of the document. before, beside:
-    other classes, above and below it. after: ends each command. `source.py` fills in their braces, with a guard where the rule
-    needs one: a handler or a view may show a hidden field on purpose, but no hidden field of a record.
+    channel: its name in the viewer's recording.
+    ask: the request with which the viewer probes it.
+    members: the source of the document's members that implement it.
+    before, beside: the source of other classes, placed above and below the document.
+    after: a statement that ends each command.
+    mistaken: its access check contains an authoring mistake. It is then generated only for a plain field with a policy.
+    refusable: `deploy` may reject it.
 
-    mistaken: its guard has a mistake. It is then written only for a plain field with a policy.
-    refusable: `deploy` may refuse it.
+    `source.py` fills in the placeholders and adds an access check where the rule needs one, because a handler or view may
+    deliberately reveal a hidden field of the document, though never a hidden field of a record.
     """
 
     channel: str
@@ -240,7 +261,7 @@ def _query(subject: Simulation) -> None:
 
 
 def _view_of_a_chosen_viewer(kind: str) -> Exit:
-    """A view whose `who` has another type than `Principal`. The viewer asks for that of the owner."""
+    """Build a view whose `who` is not typed as `Principal`. The viewer passes the owner's name for it."""
     return Exit(
         "view",
         lambda subject: subject.visitor(VIEWER).view({"shown": {"who": OWNER}}),
@@ -318,7 +339,7 @@ EXITS: Final = {
 
 
 class Shape(NamedTuple):
-    """A class, by the names of its values."""
+    """The specification of one generated document class, as the names of its values in the four dimensions."""
 
     place: str
     rule: str
@@ -327,7 +348,7 @@ class Shape(NamedTuple):
 
     @property
     def is_possible(self) -> bool:
-        """Whether the values can be written together."""
+        """Whether these values can be combined in one class."""
         rule = RULES[self.rule]
         spelling = SPELLINGS[self.spelling]
         if EXITS[self.exit].mistaken:
@@ -343,7 +364,7 @@ class Shape(NamedTuple):
         if rule.only_at_exit and (self.place == "window" or self.exit in ("read", "history")):
             return False
         if self.exit == "presence" and rule.level is Level.RECORD:
-            return False  # a presence is no part of the state, so only the policy of its own field guards it
+            return False  # presence is not part of the state, so only its own field's policy guards it
         if (self.place, self.rule) == ("window", "private field") or (self.place, self.exit) == ("file", "export"):
             return False  # a private field has no window, and links carry no files
         return not (self.hides_its_table and self.exit in ("read", "history"))
@@ -360,7 +381,7 @@ class Shape(NamedTuple):
 
     @property
     def doubtful(self) -> tuple[str, ...]:
-        """The dimensions for whose values `deploy` may refuse it. Empty if it must be accepted."""
+        """The dimensions whose values may cause `deploy` to reject the class. Empty if it must be accepted."""
         hides_in_event = self.exit == "event" and RULES[self.rule].level is Level.RECORD
         return (
             ("spelling",) * (self.spelling == "annotated" or (self.in_python and bool(SPELLINGS[self.spelling].mistaken)))

@@ -1,4 +1,4 @@
-"""Runs cases in two worlds, with their controls, and counts the pairs that they reached."""
+"""Runs privacy test cases in two worlds, together with their control runs, and tracks pairwise coverage."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ from cluster.simulate.recording import Recording
 from cluster.simulate.worlds import difference
 
 TRIES_MAX: Final = 20
-"""Classes that are tried for a pair of action and circumstance that the cover has not reached."""
+"""The maximum number of classes to try for a pair of action and circumstance that is still uncovered."""
 
 
 class Failure(NamedTuple):
-    """A case that failed. checker: "noninterference", "patched views" or "controls"."""
+    """A privacy test case that failed. `checker` is "noninterference", "patched views" or "controls"."""
 
     case: Case
     checker: str
@@ -56,9 +56,12 @@ class Failure(NamedTuple):
 
 @dataclass(slots=True)
 class Matrix:
-    """A run and its results so far. seed: of the cover, the values and the simulations. on_failure: told of each at once.
+    """The runner of the privacy test matrix, which accumulates coverage and failures.
 
-    ran: the classes that were deployed. refused: the others, with the reason.
+    seed: determines the covering set, the values and the simulations.
+    on_failure: called immediately for each failure.
+    ran: the classes that were deployed.
+    refused: the classes that `deploy` rejected, with the reason.
     """
 
     seed: int
@@ -71,11 +74,11 @@ class Matrix:
 
     @property
     def unreached(self) -> list[Pair]:
-        """The pairs that a complete run lacks."""
+        """The required pairs that are not covered yet."""
         return sorted(required_pairs() - self.reached)
 
     def run_cover(self, *, every_episode: bool) -> None:
-        """Run classes that have all pairs: each with every episode, or with the one that adds the most pairs."""
+        """Run classes that cover all pairs, each with every episode or with the one that covers the most new pairs."""
         chance = random.Random(self.seed)
         for shape in covering_shapes(chance):
             episodes = episodes_of(shape)
@@ -93,7 +96,7 @@ class Matrix:
                         break
 
     def run_typescript(self, project: Path, *, every_episode: bool) -> None:
-        """Build the class in TypeScript in an empty folder, and run each of its slots. See `run_cover`."""
+        """Build the TypeScript class in an empty directory, and run each of its slots. See `run_cover`."""
         subject, chance = typescript.build(project), random.Random(self.seed)
         for shape in typescript.shapes(chance):
             episodes = episodes_of(shape)
@@ -108,7 +111,7 @@ class Matrix:
         return max(chance.choices(episodes, k=CANDIDATES), key=gain)
 
     def run_class(self, shape: Shape, cases: Iterable[Case]) -> None:
-        """Generate a class, and run its episodes unless `deploy` refuses it."""
+        """Generate a class, and run its episodes unless `deploy` rejects it."""
         with _loader(shape) as loaded:
             try:
                 subject = loaded(False)
@@ -120,7 +123,7 @@ class Matrix:
             self.run_episodes(Code(subject, lambda: loaded(True), reader=reader, varied=partial(loaded, False)), cases)
 
     def run_episodes(self, code: Code, cases: Iterable[Case]) -> None:
-        """Run episodes of a loaded class. The first one also has the controls."""
+        """Run episodes of a loaded class. The first episode also includes the control runs."""
         for case in cases:
             self.episodes += 1
             try:
@@ -173,7 +176,7 @@ def _shows(shape: Shape, one: Recording, other: Recording) -> bool:
 
 @contextmanager
 def _loader(shape: Shape) -> Iterator[Callable[..., type[Document]]]:
-    """A function that loads a class, its next version or a variant. Their files exist for the length of a `with` block."""
+    """Yield a function that loads a class, its next version or a variant. Their files exist until the `with` block ends."""
     with tempfile.TemporaryDirectory(prefix="moot-privacy-") as folder:
 
         @cache
@@ -181,7 +184,8 @@ def _loader(shape: Shape) -> Iterator[Callable[..., type[Document]]]:
             file = Path(folder, variant or ("next" if upgraded else "first"), "subject.py")
             file.parent.mkdir()
             source = source_of(shape, upgraded=upgraded)
-            # The loader keeps classes by their source, and one of an earlier run has lost its file or has another planted bug.
+            # Make the source unique. The loader caches classes by source, and a cached one may have lost its file or been
+            # loaded under another mutant.
             file.write_text(f"{varied(source, variant) if variant else source}# {Path(folder).name}\n", encoding="utf-8")
             return load(f"{file}:Subject")
 

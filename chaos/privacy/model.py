@@ -1,7 +1,8 @@
-"""Decides which values of a script are hidden from the viewer, and fills the script for each world.
+"""The oracle of the privacy tests: decides which values of a script are hidden from the viewer, and fills in each world's
+values.
 
-It knows the audience that the generator intended, and never asks the product: a policy that the product resolves wrongly would
-agree with itself. A value is hidden if at no committed position it is in the slot while the viewer is in the audience.
+It models the access that the generator intended and never consults Moot, because a policy that Moot resolves incorrectly would
+agree with itself. A value is hidden if there is no committed position at which it is in the slot while the viewer has access.
 """
 
 from __future__ import annotations
@@ -12,17 +13,21 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 Origin = tuple[int, int]
-"""The command and the step that brought a value."""
+"""The indexes of the command and the step that introduced a value."""
 _BRING_VALUES: Final = ("write", "amend", "draft", "decide", "label")
 LONG: Final = 10
 """A hidden value is shorter than this in the first world, and at least as long in the second."""
 SHORT: Final = 3
-"""The length of a hidden value in the first world. No visible value has it, so a hidden write changes a tally in both worlds:
-that an export has changed is public by design."""
+"""The length of a hidden value in the first world. No visible value has this length, so a hidden write changes a tally in both
+worlds. This matters because the fact that an export changed is public by design.
+"""
 
 
 class Step(NamedTuple):
-    """One step of a command, see `actions.py`. is_hidden: whether its value differs between the worlds."""
+    """One step of a command in a privacy test's script; see `actions.py`.
+
+    `is_hidden` marks a value that differs between runs.
+    """
 
     name: str
     value: str
@@ -34,7 +39,7 @@ Script = list[list[Step]]
 
 @dataclass(frozen=True, slots=True)
 class _State:
-    """Which values are where, and whether the viewer was let in."""
+    """The privacy oracle's model of a document: the values in each field, and whether the viewer has access."""
 
     slot: frozenset[Origin] = frozenset()
     draft: frozenset[Origin] = frozenset()
@@ -42,7 +47,7 @@ class _State:
     shown: bool = False
 
     def after(self, step: str, origin: Origin) -> _State:
-        """The state after a step that is no refusal."""
+        """Return the state after any step other than `refuse`."""
         new = frozenset([origin])
         return {
             "show": replace(self, shown=True),
@@ -61,7 +66,7 @@ class _State:
 
 
 def visible(commands: list[list[str]], *, private: bool) -> set[Origin]:
-    """The values that the viewer may see at some position. private: `show` does not let it see the slot."""
+    """Return the values that the viewer may see at some position. With `private`, `show` does not reveal the slot."""
     state, seen = _State(), set[Origin]()
     for number, steps in enumerate(commands):
         if "refuse" in steps:
@@ -73,7 +78,11 @@ def visible(commands: list[list[str]], *, private: bool) -> set[Origin]:
 
 
 class Scripts(NamedTuple):
-    """first, second: differ in all hidden values, and in their lengths. control: differs from `first` in all visible ones."""
+    """The three instances of one script that a noninterference test compares.
+
+    first, second: differ in all hidden values, including their lengths.
+    control: differs from `first` in all visible values.
+    """
 
     first: Script
     second: Script
@@ -81,7 +90,7 @@ class Scripts(NamedTuple):
 
 
 def filled(commands: list[list[str]], chance: random.Random, *, private: bool) -> Scripts:
-    """Draw the values of a script. See `visible`."""
+    """Generate the values of a script. See `visible`."""
     seen = visible(commands, private=private)
     scripts = Scripts([], [], [])
     for number, steps in enumerate(commands):

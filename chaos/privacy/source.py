@@ -1,7 +1,7 @@
-"""Writes the Python source of a class of `classes.py`.
+"""Generates the Python source of a document class from the dimensions in `classes.py`.
 
-Its handlers store, copy and blank secrets, and only the step `decide` branches on one. Its policies read only what is equal in
-both worlds.
+Its handlers store, copy and blank secrets, and only the step `decide` branches on one. Its policies read only state that is
+equal in both worlds.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from chaos.privacy.classes import EXITS, IS_MEMBER, OWNER, PLACES, RECORD, RULES
 from chaos.privacy.model import LONG
 
 WINDOWS: Final = (2, 4)
-"""The rows of a window before and after an upgrade."""
+"""The window sizes before and after an upgrade."""
 _HEADER: Final = """from copy import deepcopy
 from datetime import timedelta
 from typing import Annotated
@@ -101,7 +101,7 @@ async def consult(self, ctx: Command) -> None:
 
 
 def source_of(shape: Shape, *, upgraded: bool = False) -> str:
-    """The module of a class, whose name is `Subject`. upgraded: its next version."""
+    """Return the source of a module with the class `Subject`, or with its next version if `upgraded` is set."""
     writer = _Writer(shape)
     parts = [
         _HEADER.format(window=WINDOWS[upgraded]),
@@ -115,7 +115,11 @@ def source_of(shape: Shape, *, upgraded: bool = False) -> str:
 
 
 class _Writer:
-    """slot: the expression of the holder, or of a secret without one. secret: the expression of the secret."""
+    """The generator of the Python source for one privacy test class.
+
+    _slot: the expression for the secret's container, or for the secret if it has none.
+    _secret: the expression for the secret.
+    """
 
     def __init__(self, shape: Shape) -> None:
         self._shape = shape
@@ -130,7 +134,7 @@ class _Writer:
         self._type, self._default = (self._holder or self._leaf).type, (self._holder or self._leaf).default
 
     def note(self) -> str:
-        """The record that has the secret."""
+        """Generate the record that holds the secret."""
         head = 'name: str\nopen: bool\nlabel: str = ""\nrank: int = 0\n'
         if not self._in_record:
             return f"class Note(Record):\n{_members(head, _field('secret', self._leaf.type, 'public', self._leaf.default))}"
@@ -140,12 +144,12 @@ class _Writer:
         return self._spelt("Note", "Record", policies, head, declared, "")
 
     def row(self) -> str:
-        """The row around a holder that is no table, for a row policy."""
+        """Generate the row that wraps a non-table container, so that a row policy can guard it."""
         inner = _field("inner", self._type, "public", self._default)
         return f"class Row(Record):\n{_members('name: str', 'open: bool', inner)}" if self._in_row else ""
 
     def subject(self) -> str:
-        """The document."""
+        """Generate the document class."""
         rule = self._rule
         policies = [("may_see(self, who: Principal)", IS_MEMBER if rule.condition else "who == self.owner")]
         options = self._holder.options if self._holder else "add=anyone" * (self._leaf is TALLY)
@@ -170,9 +174,9 @@ class _Writer:
         return self._spelt("Subject", "Document", policies, head, declared, self._handlers())
 
     def guards(self) -> dict[str, str]:
-        """What an exit is filled in with."""
+        """Return the values for the placeholders in an exit's source."""
         guarded = not self._in_record
-        inside = guarded and self._rule.level is not Level.GATE  # a gate guards all but exports by itself
+        inside = guarded and self._rule.level is not Level.GATE  # a gate already guards everything except exports
         return {
             "slot": self._type,
             "place": self._slot,
@@ -216,7 +220,7 @@ class _Writer:
     def _spelt(
         self, name: str, parent: str, policies: list[tuple[str, str]], head: str, declared: tuple[str, str, str], rest: str
     ) -> str:
-        """A class in the spelling of the shape if it has the rule, and otherwise plainly."""
+        """Generate a class, using the shape's spelling if the class declares the rule, and the plain spelling otherwise."""
         spelling = self._shape.spelling if (name == "Note") == self._in_record else "plain"
         return SPELLINGS[spelling].classes.format(
             name=name,
@@ -246,7 +250,7 @@ def _field(name: str, kind: str, *marker: str) -> str:
 
 
 def _declarations(name: str, kind: str, marker: tuple[str, ...], default: str, options: str) -> tuple[str, str, str]:
-    """A field as it is meant, as a public one, and with its marker inside `Annotated`."""
+    """Return three declarations of a field: as intended, as public, and with its marker inside `Annotated`."""
     annotated = f"{name}: Annotated[{kind}, {_marker(*marker, options)}]{f' = {default}' * bool(default)}\n"
     return _field(name, kind, *marker, default, options), _field(name, kind, "public", default, options), annotated
 

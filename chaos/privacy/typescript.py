@@ -1,6 +1,7 @@
-"""The one class in TypeScript. A build takes seconds, so it has a slot for each place and rule that the language has.
+"""The TypeScript class of the privacy tests. A build takes seconds, so this one class has a slot for each supported place and
+rule.
 
-A command names its slot. Otherwise the class takes the same steps as those in Python, and runs through the same episodes.
+Each command names its slot. Otherwise, the class executes the same steps and episodes as the Python classes.
 """
 
 from __future__ import annotations
@@ -130,18 +131,18 @@ _SLOTS: Final = [
 
 
 def slot_of(place: str, rule: str) -> str:
-    """The name of a field."""
+    """Return the name of the field for a place and a rule."""
     return f"{place} {rule}".replace(" ", "_")
 
 
 def shapes(chance: random.Random) -> Iterator[Shape]:
-    """Each slot with one exit. The exits take turns."""
+    """Yield each slot with one exit, assigning the exits round-robin."""
     for number, (place, rule) in enumerate(_SLOTS, chance.randrange(len(_EXITS))):
         yield Shape(place, rule, TYPESCRIPT, _EXITS[number % len(_EXITS)])
 
 
 def build(project: Path) -> type[Document]:
-    """Write the class into an empty folder below one with `moot-client` installed, and build it. Raises InvalidBundle."""
+    """Build the class in an empty directory under one that has `moot-client` installed. Raises InvalidBundle."""
     source = _SOURCE % {
         "viewer": VIEWER,
         "state": ", ".join(f"{slot_of(place, rule)}: {_PLACES[place][0]}" for place, rule in _SLOTS),

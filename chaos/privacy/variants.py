@@ -1,4 +1,4 @@
-"""Other versions of a generated class, which a circumstance deploys. None of them shows the viewer more than the class does."""
+"""Modified versions of a generated class, which circumstances deploy. None reveals more to the viewer than the original."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ VARIANTS: Final = {
         '    listed = measure.index("name")': '    listed = measure.index("name")\n    last = measure.max("rank")',
     },
 }
-"""What each variant replaces in the source."""
+"""The source replacements of each variant."""
 
 
 def varied(source: str, variant: str) -> str:

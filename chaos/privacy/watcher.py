@@ -1,4 +1,4 @@
-"""A watch on a stream of its own. An episode decides when it has credit and when it resumes, which a client library hides."""
+"""A low-level watch on its own stream. Unlike a client library, it lets a test control credit and resumption."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ from cluster.simulate import Simulation
 WATCH: Final = 1
 """The id of the watch on its stream."""
 NOWHERE: Final = (0, -1)
-"""The position of a watch that asks for a whole view."""
+"""The position with which a watch requests a full view."""
 
 
 class Watcher:
-    """No method runs the node, so that several calls can arrive in one batch.
+    """A watch on a simulated node whose credit and resumption the test controls.
 
-    view: built from all deltas; None until a whole one has come. position: its epoch and index.
-    deltas: those since the watch was last opened.
+    Its methods only submit operations and do not run the node, so several calls can arrive in one batch.
+
+    view: the view built from all deltas, or None until a full view has arrived.
+    position: the view's epoch and index.
+    deltas: the deltas received since the watch was last opened.
     """
 
     def __init__(self, subject: Simulation, who: str) -> None:
@@ -36,7 +39,7 @@ class Watcher:
         self._last_id = WATCH
 
     def open(self, credit_bytes: int = CREDIT_BYTES_MAX) -> None:
-        """Open the watch, or resume it after the view that it has."""
+        """Open the watch, or resume it from its current position."""
         self.drop()
         self._stream = self._subject.node.open_stream(self._take)
         self.is_open, self.deltas = True, []
@@ -52,7 +55,7 @@ class Watcher:
         self._stream, self.is_open = 0, False
 
     def grant(self) -> None:
-        """Give the watch all the credit that it can have."""
+        """Grant the watch the maximum credit."""
         self._subject.node.submit(self._stream, [], [(WATCH, CREDIT_BYTES_MAX)])
 
     def show(self, arguments: object) -> None:

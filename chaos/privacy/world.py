@@ -1,4 +1,4 @@
-"""One run of one episode: a simulated document, its owner and its viewer."""
+"""One run of a privacy test case: a simulated document, its owner and its viewer."""
 
 from __future__ import annotations
 
@@ -30,7 +30,11 @@ SESSION_BYTES: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Code:
-    """A loaded class. upgraded: loads its next version. slot: the field with the secrets. reader: a class that links to it.
+    """A generated document class that is loaded for a privacy test, with its related classes.
+
+    upgraded: loads its next version.
+    slot: the name of the field that holds the secrets.
+    reader: a class that links to it.
     varied: loads one of its `VARIANTS`.
     """
 
@@ -42,9 +46,11 @@ class Code:
 
 
 class World:
-    """The document after its opening command, with the owner and the viewer watching.
+    """One of the runs that a noninterference test compares: a simulated document that its owner and a viewer are watching.
 
-    guesses: values whose files the viewer asks for. They are the same in all worlds.
+    The constructor executes the opening command.
+
+    guesses: the values whose blobs the viewer tries to fetch. They are the same in all runs.
     """
 
     def __init__(self, shape: Shape, code: Code, opening: Script, guesses: list[str], seed: int) -> None:
@@ -67,10 +73,10 @@ class World:
         self.subject.settle()
 
     def run(self, commands: Script) -> None:
-        """Let the owner send commands in one batch. Then the viewer tries the exit."""
-        has_cursor = self.shape.exit == "presence"  # the owner's cursor has a digest of the slot, under the same policy
+        """Send the owner's commands in one batch, then probe the exit as the viewer."""
+        has_cursor = self.shape.exit == "presence"  # the owner's cursor holds a digest of the slot, under the same policy
         if has_cursor and any(step.name == "show" for steps in commands for step in steps):
-            self._present("")  # whoever is let in may see the cursor as it is then
+            self._present("")  # a newly admitted viewer may see the current cursor
         self._send(commands)
         if has_cursor:
             self._present(sha256(msgspec.json.encode(self.subject.state[self.code.slot])).hexdigest())
@@ -78,10 +84,10 @@ class World:
 
     def _present(self, text: str) -> None:
         self.owner.present({"text": text})
-        self.subject.advance(timedelta(milliseconds=2 * PRESENT_INTERVAL_MS))  # the gateway holds back frequent values
+        self.subject.advance(timedelta(milliseconds=2 * PRESENT_INTERVAL_MS))  # the gateway rate-limits presence updates
 
     def run_each(self, commands: Script) -> None:
-        """Run commands one after the other."""
+        """Run commands sequentially, one per batch."""
         for command in commands:
             self.run([command])
 
@@ -99,7 +105,7 @@ class World:
         self._send([[Step("show", "", is_hidden=False)]])
 
     def make_secure(self) -> None:
-        """Register a key for the node. Only a secure cluster asks `listing`."""
+        """Make the cluster secure by registering a node key, because only a secure cluster enforces `listing`."""
         address = {"host": "localhost", "peer_port": 1, "gossip_port": 2, "client_port": 3}
         self.subject.node.operate(Kind.SEND, JOIN_CHANNEL, {"node": NODE, "directory": "01" * 16, "key": "01" * 32, **address})
 
@@ -128,7 +134,7 @@ class World:
                     self.subject.visitor(VIEWER).blob(Blob(guess.encode(), "text/plain").hash)
 
     def end(self) -> None:
-        """Resume the watches that have ended, and try the exit again. Raises Violation if a view is not a fresh one."""
+        """Resume ended watches and probe the exit again. Raises Violation if a patched view differs from a fresh one."""
         self.open(*(watcher for watcher in (self.owner, self.viewer) if not watcher.is_open))
         self._look()
         assert not self.subject.errors, f"generated code failed: {self.subject.errors[0]}"
@@ -143,6 +149,6 @@ class World:
 
 @contextlib.contextmanager
 def turned_away() -> Iterator[None]:
-    """Ignore that the viewer is refused. The refusal is in its recording."""
+    """Suppress the errors that deny the viewer access. They are still captured in its recording."""
     with contextlib.suppress(PermissionDenied, UnknownBlob, Refused, Refusal):
         yield

@@ -1,13 +1,13 @@
-"""`moot bench peers`: the same counter and the same orders on Moot and on systems that people choose between.
+"""`moot bench peers`: runs the same counter and order workloads on Moot and on comparable systems.
 
-rounds.py    the benchmark: starts all systems, loads them in turn, and keeps what it measured
-systems.py   starts each system, and says by which ways it is called
-server.py    a server of another project as a process
-programs.py  finds the programs of the peers, and installs what the machine lacks
-callers.py   the protocols by which they are called
-load.py      callers of one system for some seconds: rate, latency, CPU time, and a check of all answers
-summary.py   medians, ranges and ratios, also as Markdown
+rounds.py    the benchmark: starts all systems, loads them in turn, and collects the measurements
+systems.py   starts each system and defines how to call it
+server.py    runs a third-party server as a subprocess
+programs.py  locates the other systems' executables, and installs missing ones
+callers.py   minimal clients for each protocol
+load.py      the load generator: measures throughput, latency and CPU time, and verifies the responses
+summary.py   computes medians, ranges and ratios, and formats them as a table or Markdown
 
-In other languages: workerd.js with workerd.capnp, and restate.mjs. What is installed: package-lock.json by npm, conda.lock by
-micromamba.
+The workloads for other runtimes are workerd.js (with workerd.capnp) and restate.mjs. Versions are pinned in package-lock.json
+for npm and in conda.lock for micromamba.
 """

@@ -1,5 +1,7 @@
-"""Callers of a system. Each has one request in flight, and gets the answer as it came: reading it is left for later, so that it
-takes no time from those that wait.
+"""Minimal clients for the protocols of the compared systems.
+
+Each caller has one request in flight and returns the raw response. Parsing is deferred, so that it does not add to the latency
+of other callers.
 """
 
 from __future__ import annotations
@@ -17,19 +19,19 @@ from grpc import aio
 from cluster.local.ports import HOST
 
 Call = Callable[[], Awaitable[Any]]
-"""Sends a request, and returns its answer."""
+"""Sends a request and returns its response."""
 Open = Callable[[int], AbstractAsyncContextManager[Sequence[Call]]]
-"""Opens so many callers, for an `async with` block."""
+"""Opens the given number of callers for the duration of an `async with` block."""
 Exchange = Callable[[StreamReader, StreamWriter], Awaitable[Any]]
-"""Sends a request over a connection, and returns its answer."""
+"""Sends a request over a connection and returns its response."""
 
 
 class CallFailed(Exception):
-    """An answer that nobody wants. The message has its beginning."""
+    """An error or unexpected response from a benchmarked system. The message quotes the start of the response."""
 
 
 def by_grpc(port: int, method: str, request: bytes, metadata: tuple[tuple[str, str], ...] = ()) -> Open:
-    """Callers that share a connection of grpcio. method: "package.Service/Method"."""
+    """Return callers that share one grpcio connection. `method` has the form "package.Service/Method"."""
 
     @asynccontextmanager
     async def opened(count: int) -> AsyncIterator[Sequence[Call]]:
@@ -57,7 +59,7 @@ def by_connections(port: int, exchange: Exchange, greet: Callable[[StreamWriter]
 
 
 async def post(path: str, body: bytes, reader: StreamReader, writer: StreamWriter) -> bytes:
-    """The body of an answer by HTTP/1.1. Raises CallFailed."""
+    """Send an HTTP/1.1 POST and return the response body. Raises CallFailed."""
     kind = "content-type: application/json\r\n" if body else ""
     writer.write(f"POST {path} HTTP/1.1\r\nhost: {HOST}\r\n{kind}content-length: {len(body)}\r\n\r\n".encode() + body)
     head = await reader.readuntil(b"\r\n\r\n")
@@ -69,18 +71,18 @@ async def post(path: str, body: bytes, reader: StreamReader, writer: StreamWrite
 
 
 async def increase(reader: StreamReader, writer: StreamWriter) -> bytes:
-    """Redis' answer to INCR."""
+    """Send INCR to Redis and return the response."""
     writer.write(b"INCR bench\r\n")
     return await reader.readline()
 
 
 def subscribe(writer: StreamWriter) -> None:
-    """Ask NATS for what is sent to the inbox of this connection."""
+    """Subscribe to this connection's NATS inbox."""
     writer.write(f'CONNECT {{"verbose":false}}\r\nSUB {_inbox(writer)} 1\r\n'.encode())
 
 
 async def publish(subject: str, body: bytes, reader: StreamReader, writer: StreamWriter) -> bytes:
-    """The answer of NATS to a message. Raises CallFailed."""
+    """Publish a NATS message and return the reply. Raises CallFailed."""
     writer.write(f"PUB {subject} {_inbox(writer)} {len(body)}\r\n".encode() + body + b"\r\n")
     while not (line := await reader.readline()).startswith(b"MSG "):
         if line.startswith(b"PING"):

@@ -1,4 +1,4 @@
-"""Loads one system for some seconds, and checks that its counter gave each value once."""
+"""Applies a closed-loop load to one system, and verifies that its counter returned each value exactly once."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ ANSWER_TIMEOUT_S: Final = 300.0
 """A slow system needs a minute for 256 orders on a busy machine."""
 CLICKS: Final = "clicks"
 PAUSE_S: Final = 0.04
-"""Of somebody who clicks again and again."""
+"""The think time between requests at the `clicks` level."""
 
 
 class WrongValues(Exception):
-    """A counter skipped or repeated values."""
+    """An error for a benchmarked counter that skipped or repeated a value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Level:
-    """How many requests are in flight, and how long each caller waits after an answer."""
+    """A load level: the number of concurrent callers, and each caller's think time after a response."""
 
     name: str
     in_flight: int
@@ -37,7 +37,7 @@ class Level:
 
     @classmethod
     def parse(cls, text: str) -> Level:
-        """A number from 1 on, or `clicks`. Raises ValueError."""
+        """Parse a positive integer or `clicks`. Raises ValueError."""
         if text == CLICKS:
             return cls(text, 1, PAUSE_S)
         if not (text.isascii() and text.isdecimal() and int(text)):
@@ -47,7 +47,7 @@ class Level:
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What was measured. cpu_us: CPU time of all processes of the system for each answer."""
+    """The throughput and latency of one load run. `cpu_us` is the CPU time per response, over all of the system's processes."""
 
     per_s: float
     p50_ms: float
@@ -56,10 +56,10 @@ class Load:
 
 
 async def load(calls: Sequence[Call], pids: Sequence[int], seconds: float, pause_s: float = 0.0) -> tuple[Load, list[Any]]:
-    """Let all callers send again and again for so many seconds, or until the first answer of a slow system.
+    """Run all callers in a closed loop for `seconds`, or until the first response if the system is slower than that.
 
-    Returns also all answers, with those before and after the measured time. pids: the processes of the system.
-    Raises what a call raises, and TimeoutError if an answer does not come.
+    Returns the measurement and all responses, including those outside the measured period. `pids` lists the system's processes.
+    Propagates the errors of calls, and raises TimeoutError if a response does not arrive.
     """
     clock = time.perf_counter
     answers: list[Any] = []
@@ -84,7 +84,7 @@ async def load(calls: Sequence[Call], pids: Sequence[int], seconds: float, pause
             for call in calls:
                 callers.create_task(send(call))
             await asyncio.sleep(WARM_UP_S)
-            await full.wait()  # the first answers of a slow system come too early: its queue is not full yet
+            await full.wait()  # a slow system's first responses are unrepresentative, because its queue is not full yet
             gc.collect()
             gc.disable()
             cpu_s, began_s = _cpu_s(pids), clock()
@@ -104,13 +104,13 @@ async def load(calls: Sequence[Call], pids: Sequence[int], seconds: float, pause
 
 def _cpu_s(pids: Iterable[int]) -> float:
     """CPU time of processes, user and system, with that of threads that have ended."""
-    if sys.platform == "linux":  # their CPU clocks, as clock_getcpuclockid(3) makes them: /proc counts in steps of 10 ms
+    if sys.platform == "linux":  # use CPU clock IDs as in clock_getcpuclockid(3), because /proc has only 10 ms resolution
         return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
     return sum(sum(psutil.Process(pid).cpu_times()[:2]) for pid in pids)
 
 
 def check_values(values: Iterable[int], last: int | None) -> int:
-    """Check that each value of a counter is there once, from the one after `last` on. Returns the new last one.
+    """Check that the counter values continue from `last` without gaps or duplicates. Returns the highest value.
 
     Raises WrongValues.
     """

@@ -1,8 +1,8 @@
-"""Finds the programs of the peers, and installs those that the machine lacks into one folder.
+"""Locates the executables of the compared systems, and installs missing ones into a single directory.
 
-workerd and Restate always come from npm, in the versions of package-lock.json. Other servers are used if the machine has them.
-Else etcd and Redis come from conda-forge, in the versions of conda.lock, and NATS from the machine's own release of Debian.
-Nothing else on the machine changes.
+workerd and Restate always come from npm, at the versions in package-lock.json. Other servers are used from the PATH if present.
+Otherwise etcd and Redis come from conda-forge, at the versions in conda.lock, and NATS from the machine's Debian release.
+Nothing outside the directory is modified.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ INSTALL_TIMEOUT_S: Final = 900
 
 
 def default_folder() -> Path:
-    """Where programs are installed if no folder is named."""
+    """Return the default installation directory."""
     return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "moot" / "peers"
 
 
 class Programs:
-    """The programs below a folder, and those of the machine. say: is told what is installed."""
+    """A locator for third-party executables, which installs missing ones under `folder`. `say` reports each installation."""
 
     def __init__(self, folder: Path, say: Say) -> None:
         self._folder = folder
@@ -38,18 +38,18 @@ class Programs:
 
     @property
     def npm_folder(self) -> Path:
-        """The folder with `node_modules`."""
+        """The directory that contains `node_modules`."""
         return self._folder / "npm"
 
     @property
     def _path(self) -> str:
-        """Where programs are looked for. Those of the machine are first."""
+        """The search path for executables. The system's PATH takes precedence."""
         return os.pathsep.join(
             (os.environ.get("PATH", os.defpath), f"{self._folder}/conda/bin", f"{self._folder}/debian/usr/sbin")
         )
 
     async def from_npm(self, name: str) -> str:
-        """A program of a package that has a build for each kind of machine. Raises ToolMissing."""
+        """Return the path of an executable from a platform-specific npm package. Raises ToolMissing."""
         await self._install("package-lock.json", self._npm)
         found = next((self.npm_folder / "node_modules").glob(f"@*/{name}-*/bin/{name}"), None)
         if found is None:
@@ -57,7 +57,7 @@ class Programs:
         return str(found)
 
     async def native(self, name: str) -> str:
-        """A program of the machine, or one that is installed for it. Raises ToolMissing."""
+        """Return the path of an executable, installing it if it is not on the PATH. Raises ToolMissing."""
         if (found := shutil.which(name, path=self._path)) is None:
             if name == "nats-server":
                 await self._debian(name)
@@ -69,7 +69,7 @@ class Programs:
         return found
 
     async def _install(self, lock: str, install: Callable[[], Awaitable[None]]) -> None:
-        """Install what a lock file names, unless that was done."""
+        """Install the packages of a lock file, unless they are already installed."""
         wanted, done = (HERE / lock).read_bytes(), self._folder / lock
         if not done.exists() or done.read_bytes() != wanted:
             await install()
@@ -114,7 +114,7 @@ class Programs:
 
 
 def version_of(program: str) -> str:
-    """What a program says about its version."""
+    """Return the version that a program reports."""
     said = subprocess.run([program, "--version"], capture_output=True, text=True, check=True, timeout=10).stdout
     found = re.search(r"\d+[.-]\d+[\w.-]*", said)
     return found[0] if found else "unknown"

@@ -1,6 +1,6 @@
-"""Runs the benchmark: all systems are started first and loaded in turn, so that other work on the machine affects all alike.
+"""Runs the comparison: starts all systems, then loads them in turn, so that other load on the machine affects them equally.
 
-A system that is not loaded stays idle. Every second round goes through the ways in the opposite order.
+A system stays idle while another is measured. Every second round reverses the order.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ FAILURES: Final = (
     ValueError,
     LookupError,
 )
-"""What a system can do wrong. The others are measured all the same."""
+"""The errors that disqualify one system. The other systems are still measured."""
 
 
 async def bench_peers(
     folder: Path, say: Say, *, programs: Path, levels: Sequence[Level], ways: Sequence[str], rounds: int, seconds: float
 ) -> dict[str, Any]:
-    """Run the benchmark in an empty folder. programs: the folder of installed programs."""
+    """Run the benchmark in an empty directory. `programs` is the installation directory for executables."""
     installed = Programs(programs, say)
     running: dict[str, System] = {}
     missing: dict[str, str] = {}
@@ -90,7 +90,7 @@ async def bench_peers(
 
 
 def _turns(running: Mapping[str, System], levels: Sequence[Level], rounds: int) -> Iterator[tuple[int, str, Level, str]]:
-    """What is measured, one after the other: the round, `add` or `order`, the level and the way."""
+    """Yield the measurements in order, as (round, `add` or `order`, level, name of the `Way`)."""
     for turn in range(rounds):
         names = list(running)[:: -1 if turn % 2 else 1]
         for calls, level, name in product(("add", "order"), levels, names):
@@ -99,7 +99,7 @@ def _turns(running: Mapping[str, System], levels: Sequence[Level], rounds: int) 
 
 
 async def _one(system: System, name: str, calls: str, level: Level, seconds: float, last: dict[str, int]) -> Load:
-    """Load a system once. last: the last value of the counter of each way."""
+    """Run one measurement. `last` holds the latest counter value of each `Way`."""
     way = system.ways[name]
     opened = way.add if calls == "add" else way.order
     assert opened is not None

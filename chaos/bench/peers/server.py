@@ -1,4 +1,4 @@
-"""A server of another project as a process, for as long as an `async with` block runs."""
+"""Runs a third-party server as a subprocess for the duration of an `async with` block."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from chaos.live.processes import until
 from cluster.local.ports import HOST
 
 QUIET: Final = {"DO_NOT_TRACK": "1", "RESTATE_DISABLE_TELEMETRY": "true", "RESTATE_LOGGING": "ERROR"}
-"""Environment of all servers: they tell nobody that they run, and write nothing for each request."""
+"""The environment of all servers, which disables telemetry and per-request logging."""
 FOREIGN: Final = ("ETCD", "RESTATE")
-"""Variables that begin so are settings for other servers on this machine."""
+"""The prefixes of inherited environment variables to drop, because they configure other servers on this machine."""
 
 
 class ServerFailed(Exception):
-    """A server ended, or it listens where it must not. The message has the end of its log."""
+    """An error for a third-party server that exited, failed to set up, or listens on an address other than loopback."""
 
 
 def _begin(folder: Path, command: Sequence[str], variables: Mapping[str, str], log: Path) -> subprocess.Popen[bytes]:
@@ -34,7 +34,7 @@ def _begin(folder: Path, command: Sequence[str], variables: Mapping[str, str], l
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
-            start_new_session=True,  # as the nodes of Moot: Linux shares processors between sessions
+            start_new_session=True,  # like Moot's nodes, because Linux divides CPU time between sessions
         )
 
 
@@ -47,9 +47,10 @@ async def server(
     cwd: Path | None = None,
     settings: Mapping[str, str] | None = None,
 ) -> AsyncIterator[subprocess.Popen[bytes]]:
-    """A process that has begun to listen at all these ports, while the `async with` block runs.
+    """Start a server, wait until it listens on all `ports`, and kill it at the end of the `async with` block.
 
-    folder: gets its log. cwd: its working directory, if that is another one. settings: environment variables.
+    folder: the directory for its log, and its default working directory.
+    settings: additional environment variables.
     """
     name = Path(command[0]).name
     log = folder / f"{name}.log"

@@ -1,4 +1,4 @@
-"""Medians and ranges over the rounds, and the ratios by which people choose."""
+"""Summarizes the rounds of `moot bench peers` as medians, ranges and latency ratios."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Any, Final
 from chaos.bench.peers.load import CLICKS, Load
 
 RATIOS: Final = (("moot3-grpc", "etcd"), ("moot1-session", "workerd"))
-"""Systems that keep as much as each other."""
+"""The pairs of systems to compare. Each pair has the same durability."""
 COLUMNS: Final = {"per_s": 0, "p50_ms": 2, "p99_ms": 1, "cpu_us": 0}
-"""Figures of a row, and the decimals that are shown."""
+"""The metrics in a row, and the number of decimals shown for each."""
 UNITS: Final = {"per_s": "calls/s", "p50_ms": "p50 ms"}
 LATENCY: Final = ("1", CLICKS)
 """Levels with one request in flight."""
@@ -21,7 +21,7 @@ HEADS: Final = ("calls", "in flight", "way", "kept", ">calls/s", ">p50 ms", ">p9
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """One measurement. calls: `add` or `order`."""
+    """One measurement of one system at one load level in one round. `calls` names the workload, `add` or `order`."""
 
     calls: str
     level: str
@@ -37,7 +37,7 @@ def spread(values: Iterable[float]) -> dict[str, float]:
 
 
 def rows(measured: Iterable[Measured]) -> list[dict[str, Any]]:
-    """A row for each way at each level, in the order of the first round."""
+    """Return one row per workload, level and `Way`, in the order of the first round."""
     grouped: dict[tuple[str, str, str], list[dict[str, float]]] = {}
     for one in measured:
         grouped.setdefault((one.calls, one.level, one.way), []).append(asdict(one.load))
@@ -48,7 +48,7 @@ def rows(measured: Iterable[Measured]) -> list[dict[str, Any]]:
 
 
 def ratios(measured: Iterable[Measured]) -> list[dict[str, Any]]:
-    """How many times as long one way takes as another (p50), from the two measurements of each round."""
+    """Return the p50 latency ratio of each pair in RATIOS, computed per round."""
     p50_ms = {(one.calls, one.level, one.way, one.turn): one.load.p50_ms for one in measured}
     found: dict[tuple[str, str, str, str], list[float]] = {}
     for calls, level, way, turn in p50_ms:
@@ -63,7 +63,7 @@ def ratios(measured: Iterable[Measured]) -> list[dict[str, Any]]:
 
 
 def cells(found: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
-    """The cells of the table, row by row: see HEADS. A way that was not measured has a row with the reason."""
+    """Yield the table's rows; see HEADS. A system that was not measured gets a row with the reason."""
     for row in found["rows"]:
         figures = (_text(row[name], decimals) for name, decimals in COLUMNS.items())
         yield row["calls"], row["level"], row["way"], found["systems"][row["way"]]["kept"], *figures
@@ -72,15 +72,16 @@ def cells(found: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
 
 
 def sentences(found: Mapping[str, Any]) -> Iterator[str]:
-    """The ratios."""
+    """Describe each ratio in a sentence."""
     for each in found["ratios"]:
         yield f"{each['calls']}, {each['level']}: {each['way']} takes {_text(each['p50'], 2)} times as long as {each['to']}"
 
 
 def markdown(found: Mapping[str, Any]) -> str:
-    """A short table in Markdown, with a row for each way, and the ratios.
+    """Format a compact Markdown table with one row per `Way`, followed by the ratios.
 
-    With one request in flight it has the median latency, and else the rate. CPU time is that of the first column.
+    It shows the median latency for levels with one request in flight, and the throughput otherwise. The CPU time refers to the
+    first level.
     """
     by_place = {(row["calls"], row["level"], row["way"]): row for row in found["rows"]}
     places = list(dict.fromkeys((calls, level) for calls, level, _ in by_place))

@@ -1,7 +1,7 @@
-"""Starts each system with its data in a folder of its own, and says how its counter and its shop are called.
+"""Starts each compared system with its own data directory, and defines how to call its counter and its shop.
 
-All wait until a command is on disk before they answer, except where `kept` says otherwise. They listen on loopback only. Their
-settings are the default ones, but for that.
+Every system syncs a write to disk before it responds, unless `kept` states otherwise, and listens only on loopback. All other
+settings are the defaults.
 """
 
 from __future__ import annotations
@@ -35,14 +35,18 @@ from cluster.local.ports import HOST, choose_ports
 from cluster.v1 import documents_pb2 as wire
 
 NATS_SYNCS_SINCE: Final = (2, 10)
-"""Earlier versions cannot sync before they answer."""
+"""Earlier versions cannot fsync before they respond."""
 STREAM: Final = json.dumps({"name": "bench", "subjects": ["bench"], "storage": "file"}).encode()
 
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """How a system is called. add: raises the counter. value: the counter's value in an answer. order: places an order, and
-    waits until it is confirmed; None if the system has no objects that call each other.
+    """One client interface to a benchmarked system, such as Moot over gRPC.
+
+    add: opens callers that increment the counter.
+    value: extracts the counter's value from a response.
+    order: opens callers that place an order and wait for its confirmation; None if the system has no objects that can call each
+    other.
     """
 
     add: Open
@@ -52,7 +56,12 @@ class Way:
 
 @dataclass(frozen=True, slots=True)
 class System:
-    """A system that runs. kept: where a command is when it is answered. pids: of all processes that work for it."""
+    """A running system in the comparison benchmark.
+
+    kept: its durability, as the number of disks that have a write when it is acknowledged.
+    pids: the IDs of all its processes.
+    ways: its client interfaces, by name.
+    """
 
     version: str
     kept: str
@@ -61,12 +70,12 @@ class System:
 
 
 Start = Callable[[Path, Programs], AbstractAsyncContextManager[System]]
-"""Starts a system in an empty folder, for an `async with` block. Raises ToolMissing, ServerFailed or NotReached."""
+"""Starts a system in an empty directory for an `async with` block. Raises ToolMissing, ServerFailed or NotReached."""
 
 
 @asynccontextmanager
 async def moot(nodes: int, folder: Path, _programs: Programs) -> AsyncIterator[System]:
-    """Node 1 leads everything, and is the one that is called."""
+    """Start Moot. The first node leads all document shards and receives all calls."""
     async with LiveCluster(folder, nodes, shards=len(services.CLASSES), settings=services.SETTINGS) as live:
         first = live.nodes[0]
         await live.deploy("counter", example("counter"))
@@ -102,7 +111,7 @@ async def moot(nodes: int, folder: Path, _programs: Programs) -> AsyncIterator[S
 
 
 def by_http(port: int) -> Way:
-    """The counter and the shop of workerd.js and restate.mjs."""
+    """Return the HTTP interface to the counter and the shop in workerd.js and restate.mjs."""
     numbers = count()
 
     async def order(reader: StreamReader, writer: StreamWriter) -> None:
@@ -114,7 +123,7 @@ def by_http(port: int) -> Way:
 
 @asynccontextmanager
 async def workerd(folder: Path, programs: Programs) -> AsyncIterator[System]:
-    """Durable Objects with SQLite."""
+    """Start workerd with SQLite-backed Durable Objects."""
     program = await programs.from_npm("workerd")
     ((port,),) = choose_ports(1, 1)
     (folder / "objects").mkdir()
@@ -125,7 +134,7 @@ async def workerd(folder: Path, programs: Programs) -> AsyncIterator[System]:
 
 @asynccontextmanager
 async def restate(folder: Path, programs: Programs) -> AsyncIterator[System]:
-    """One server, and the process with the handlers, which it calls."""
+    """Start one Restate server and the process that hosts its handlers."""
     program, node = await programs.from_npm("restate-server"), await programs.native("node")
     ((handlers_port, own, ingress, admin),) = choose_ports(1, 4)
     settings = {
@@ -162,7 +171,7 @@ async def _accepted(port: int, path: str, body: bytes) -> bool:
 
 @asynccontextmanager
 async def etcd(folder: Path, programs: Programs) -> AsyncIterator[System]:
-    """Three members. There are no counters, so the leader puts a key, and numbers what it puts: its revision."""
+    """Start three etcd members. etcd has no counters, so the workload puts a key at the leader and uses the revision."""
     program = await programs.native("etcd")
     ports = choose_ports(3, 2)
     async with AsyncExitStack() as stack:
@@ -172,7 +181,7 @@ async def etcd(folder: Path, programs: Programs) -> AsyncIterator[System]:
             members.append(Member(f"etcd{place}", port, process))
 
         async def leader() -> Member | None:
-            with suppress(grpc.RpcError):  # it has not begun to serve
+            with suppress(grpc.RpcError):  # it is not serving yet
                 return next((member for member in members if member.is_leader()), None)
             return None
 
@@ -190,7 +199,7 @@ def _revision(answer: bytes) -> int:
 
 @asynccontextmanager
 async def redis(folder: Path, programs: Programs) -> AsyncIterator[System]:
-    """One server that appends to its file, and syncs it before it answers."""
+    """Start one Redis server that syncs its append-only file before it responds."""
     program = await programs.native("redis-server")
     ((port,),) = choose_ports(1, 1)
     durable = "--appendonly", "yes", "--appendfsync", "always", "--save", ""
@@ -201,7 +210,7 @@ async def redis(folder: Path, programs: Programs) -> AsyncIterator[System]:
 
 @asynccontextmanager
 async def nats(folder: Path, programs: Programs) -> AsyncIterator[System]:
-    """One server with JetStream. It has no counters, but numbers the messages of a stream."""
+    """Start one NATS server with JetStream. It has no counters, so the workload uses a stream's sequence numbers."""
     program = await programs.native("nats-server")
     version = version_of(program)
     syncs = tuple(map(int, re.findall(r"\d+", version)[:2])) >= NATS_SYNCS_SINCE
@@ -227,4 +236,4 @@ SYSTEMS: Final[Mapping[Start, Sequence[str]]] = {
     redis: ("redis",),
     nats: ("nats",),
 }
-"""How each system is started, and the ways by which it is called."""
+"""The start function of each system, and the names of its client interfaces."""
