@@ -1,13 +1,13 @@
-"""Ways to hurt a cluster and to measure it. Only the command line and the pytest plugin import them.
+"""Fault injection, simulation and benchmark harnesses. Only the CLI and the pytest plugin import them.
 
-sim/        the simulator: whole clusters in one thread, with faults, from one seed
-checkers/   what must hold in every run
-mutants/    bugs that are planted in the real code, to see whether the simulator finds them
-gossip/     the same for gossip alone, with up to a thousand nodes
-privacy/    generated classes in two worlds that differ only in hidden values
+sim/        the deterministic simulator: runs whole clusters with faults in one thread, from one seed
+checkers/   the invariants that every run must satisfy
+mutants/    deliberate bugs in the real code, which verify that the simulator detects them
+gossip/     a simulator for gossip alone, with up to a thousand nodes
+privacy/    noninterference tests: generated documents run in two worlds that differ only in hidden values
 authored/   chaos tests that authors write for their own documents
 live/       clusters of real processes, with real faults
-bench/      the measurements of `moot bench`
+bench/      the benchmarks of `moot bench`
 demo/       `moot demo`
 play/       `moot play`
 """

@@ -1,20 +1,20 @@
-"""Runs the chaos tests that authors write for their own documents (`cluster.chaos`).
+"""Runners for the chaos tests that authors write for their own documents (`cluster.chaos`).
 
-loading.py      finds a test in a file
+loading.py      loads a test from a file
 seeds.py        runs a test in simulated clusters
-single_node.py  runs a test on `simulate()`: one node, which restarts, and clients that lose their connections
-steps.py        draws what actors do, and carries out one step of an actor
-workers.py      lets everybody answer whom the document asks: functions with @worker, and those of the test
-timetable.py    what is to happen by the time of the document
-checks.py       runs the author's checks, and tells what they found
-handlers.py     names the alarms and answers that run
-effects.py      finds out which messages took effect
-parts.py        names the parts of a run, to repeat it with only a few of them
-reach.py        finds what a test can say that it has reached
-report.py       what people read when a test fails
+single_node.py  runs a test on `simulate()`: one node, with restarts and client disconnects
+steps.py        schedules the steps of actors, and executes one step
+workers.py      answers the document's asks, with @worker functions and the test's `@answers` methods
+timetable.py    a timer queue that follows the document's clock
+checks.py       runs the author's checks and turns failures into violations
+handlers.py     describes alarm and answer commands for the log of a run
+effects.py      determines which messages took effect
+parts.py        names the faults and steps of a run, so that a subset can be replayed
+reach.py        reports the messages and labels that no run covered
+report.py       formats the report of a failed test
 code.py         compiles the document types
 payloads.py     encodes and decodes messages
 live/           runs a test against real processes
 
-`chaos.sim.authored` is the part of the simulator that carries a test out.
+`chaos.sim.authored` is the simulator component that executes a test.
 """

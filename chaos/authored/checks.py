@@ -1,6 +1,6 @@
-"""Runs the author's checks, and tells what they found.
+"""Runs the author's checks and workers, and reports their failures.
 
-Every failure becomes a Violation that names the check and has the author's own exception as its cause.
+Every failure becomes a Violation that names the check and has the author's original exception as its cause.
 """
 
 from __future__ import annotations
@@ -31,8 +31,11 @@ _EXAMPLES: Final = f"{_OURS[1]}examples{os.sep}"
 
 @contextmanager
 def repeatable(who: Callable[[], str], instead: Callable[[str], str] | None = None) -> Iterator[None]:
-    """Run code of the author. Raises Violation if it uses chance or time that no seed repeats. who: names the code then.
-    instead: says what to write in the place of a function.
+    """Guard the author's code against nondeterminism. Raises Violation if it uses randomness, time or I/O that a seed cannot
+    reproduce.
+
+    who: returns the name of the code, for the violation.
+    instead: returns advice on how to replace the offending function.
     """
     advice = instead or _instead
     before = random.getstate()
@@ -41,26 +44,26 @@ def repeatable(who: Callable[[], str], instead: Callable[[str], str] | None = No
     except AmbientAccess as access:
         access.__traceback__ = _authors_frames(access.__traceback__)
         raise Violation(who(), f"it uses {access.what}: {advice(access.what)}") from access
-    if random.getstate() != before:  # `from random import choice` gets past the guard
+    if random.getstate() != before:  # `from random import choice` bypasses the guard
         raise Violation(who(), f"it uses the module random: {advice('random')}")
 
 
 def _instead(what: str) -> str:
     if what.startswith(("random", "secrets", "uuid", "os.urandom")):
-        return "use me.random, which draws the same numbers when the seed runs again"
+        return "use me.random, which is reproducible from the seed"
     if what.startswith(("time", "datetime")):
-        return "a run has a clock of its own, me.now"
-    return "a run has no network and no threads, so that its seed repeats it"
+        return "use me.now, the simulated clock"
+    return "network access and threads are not allowed, because a run must be reproducible from its seed"
 
 
 def made(declaration: Declaration) -> Chaos[Any]:
-    """An object of the test class, for one run. Raises Violation if it uses chance that no seed repeats."""
+    """Instantiate the test class for one run. Raises Violation if the constructor is nondeterministic."""
     with repeatable(lambda: declaration.cls.__name__):
         return declaration.cls()
 
 
 def check(test: Chaos[Any], checks: Sequence[Callable[..., None]], *given: Any) -> None:
-    """Call checks of a test. Raises Violation for the first that fails."""
+    """Run checks of a test. Raises Violation for the first one that fails."""
     for each in checks:
         try:
             with repeatable(lambda name=each.__name__: name):  # type: ignore[misc]
@@ -72,21 +75,21 @@ def check(test: Chaos[Any], checks: Sequence[Callable[..., None]], *given: Any) 
 
 
 class Answered(NamedTuple):
-    """What a worker answers; or why there will be no answer."""
+    """A worker's response to an ask: either a value, or in `refused` the reason for declining."""
 
     value: Any
     refused: str = ""
 
     def payload(self, ask: str) -> dict[str, Any]:
-        """What a client sends for it."""
+        """Return the payload that a client sends for this response."""
         return {"ask": ask, "refused": self.refused} if self.refused else {"ask": ask, "value": self.value}
 
     def __str__(self) -> str:
-        return f"gives no answer: {self.refused}" if self.refused else f"answers {self.value!r}"
+        return f"declines: {self.refused}" if self.refused else f"answers {self.value!r}"
 
 
 def answer_of(test: Chaos[Any], worker: Worker, request: Any, ask: str) -> Answered | None:
-    """What a worker answers. None if it stays silent. ask: the id of the question. Raises Violation if it fails."""
+    """Call a worker for the ask with the ID `ask`. Returns None if it does not respond. Raises Violation if it fails."""
     name = f"worker {worker.principal}"
     try:
         with repeatable(lambda: name):
@@ -96,13 +99,13 @@ def answer_of(test: Chaos[Any], worker: Worker, request: Any, ask: str) -> Answe
     except Silent:
         return None
     except End as end:
-        return Answered(None, str(end) or "there is no answer")
+        return Answered(None, str(end) or "no answer available")
     except Exception as error:
         raise blamed(name, error) from error
 
 
 def give(worker: Worker, ask: Asked, answer: Answered) -> None:
-    """Answer for a worker. The document may refuse that. Raises Violation if no handler can take such an answer."""
+    """Submit a worker's response. A refusal by the document is ignored. Raises Violation if the payload is invalid."""
     try:
         if answer.refused:
             ask.refuse(answer.refused)
@@ -111,7 +114,7 @@ def give(worker: Worker, ask: Asked, answer: Answered) -> None:
     except (InvalidPayload, TooLarge) as error:
         raise Violation(f"worker {worker.principal}", error.message) from error
     except (ClusterError, Refused):
-        pass  # if a handler failed, the node has noted it
+        pass  # the node has already recorded any handler failure
 
 
 def fail_handler(failure: HandlerFailure) -> None:
@@ -120,13 +123,13 @@ def fail_handler(failure: HandlerFailure) -> None:
 
 
 def blamed(who: str, error: Exception, hint: str = "") -> Violation:
-    """The violation for an exception from the author's code. The exception keeps only the author's frames."""
+    """Convert an exception from the author's code into a violation. Strips Moot's leading frames from its traceback."""
     error.__traceback__ = _authors_frames(error.__traceback__)
     return Violation(who, _told(error) + hint)
 
 
 def _authors_frames(traceback: TracebackType | None) -> TracebackType | None:
-    """The part of a traceback that begins in the author's code."""
+    """Return the traceback from the first frame in the author's code."""
     at = traceback
     while at is not None and _is_ours(at.tb_frame.f_code.co_filename):
         at = at.tb_next
@@ -138,7 +141,7 @@ def _is_ours(file: str) -> bool:
 
 
 def _told(error: Exception) -> str:
-    """What an exception says. A bare `assert` says nothing, so its line is quoted."""
+    """Describe an exception. A bare `assert` has no message, so its source line is used."""
     said = str(error).strip()
     if isinstance(error, AssertionError):
         return said.removeprefix("assert ") if said.startswith("assert ") else said or _last_line(error)

@@ -1,4 +1,4 @@
-"""Compiles the document types of chaos tests, once for all runs of a process."""
+"""Compiles the document types of chaos tests, and caches them for all runs in the process."""
 
 from __future__ import annotations
 
@@ -17,11 +17,14 @@ from cluster.errors import UnknownRoute
 from cluster.simulate.document import bundle_of, refusals_of, space_of
 
 SPACE: Final = "authored"
-"""Of a tested document that no other one looks for."""
+"""The space of the document under test, if no other document types take part."""
 
 
 class Version(NamedTuple):
-    """One version of a document type. refusals: the classes that the test has imported, by name."""
+    """One compiled version of a document type.
+
+    refusals: the refusal classes as the test imported them, by name.
+    """
 
     bundle: bytes
     program: DocumentProgram
@@ -37,10 +40,10 @@ def _compiled(cls: type[Document]) -> Version:
 
 @cache
 def spaces_of(document: type[Document], beside: tuple[type[Document], ...]) -> dict[str, bytes]:
-    """The code of the tested document, of all that its code names, and of those beside it, by their spaces. The tested one
-    comes first.
+    """Return the bundles to deploy, by space: first the document under test, then the types that its code refers to and those
+    in `beside`.
 
-    Others look for it in the space of its class. If there are none, it is in SPACE.
+    Other documents address the one under test in the space of its class. If there are no others, it is deployed to SPACE.
     """
     bundle, program, _ = _compiled(document)
     names = {base.__name__ for base in program.declaration.cls.__mro__}
@@ -52,7 +55,7 @@ def spaces_of(document: type[Document], beside: tuple[type[Document], ...]) -> d
 
 
 def route_of(declaration: Declaration, method: str, path: str) -> str:
-    """The path of the handler that takes an HTTP request, as it is declared: "/notes/{at}". The same path if none does."""
+    """Return the declared route that matches an HTTP request, such as "/notes/{at}", or `path` itself if none matches."""
     for version in versions_of(declaration):
         with suppress(UnknownRoute):
             return version.program.declaration.routes.route_of(Request(method, path)).path
@@ -60,5 +63,5 @@ def route_of(declaration: Declaration, method: str, path: str) -> str:
 
 
 def versions_of(declaration: Declaration) -> list[Version]:
-    """All versions of a test's document, the first one first. Raises InvalidBundle if one cannot be deployed."""
+    """Return all versions of a test's document, oldest first. Raises InvalidBundle if one cannot be deployed."""
     return [_compiled(cls) for cls in (declaration.document, *declaration.later)]

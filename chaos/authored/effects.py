@@ -1,7 +1,8 @@
-"""Finds out which messages of actors took effect.
+"""Determines which of the actors' messages took effect.
 
-An actor may never learn how its message ended. When all is quiet, the document's log tells. Messages with a known end are
-matched with logged commands by sender, channel and payload. Commands that are left over ran for messages with an unknown end.
+An actor may never learn the outcome of a message, so the document's history decides once the run has quiesced. Messages with a
+known outcome are matched to logged commands by sender, channel and payload. The remaining commands belong to messages with an
+unknown outcome.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from cluster.shard.model.entries import CommandKind
 
 
 class Effect(NamedTuple):
-    """A message that the document has carried out, as its log has it. Of an answer, the payload is the id of the question."""
+    """A message that the document executed successfully, as recorded in its history. For an answer, `payload` is the ask ID."""
 
     who: str
     channel: str
@@ -27,14 +28,14 @@ class Effect(NamedTuple):
 
 
 def effect_of(kind: int, code: int, who: str, channel: str, payload: bytes) -> Effect | None:
-    """The effect of a command. None if it had none, or if no actor sends such commands."""
+    """Return the effect of a command, or None if the command failed or is of a kind that actors do not send."""
     if code != Code.OK or kind not in (CommandKind.SEND, CommandKind.ANSWER):
         return None
     return Effect(who, channel, payload) if kind == CommandKind.SEND else _of_answer(who, decoded(payload)["ask"])
 
 
 def effect_in(row: Mapping[str, Any]) -> Effect | None:
-    """The same for a row of an exported log."""
+    """Like `effect_of`, for a row of an exported history."""
     kind, code = CommandKind[row["kind"].upper()], Code[row["code"]]
     return effect_of(kind, code, row["sender"], row["channel"], row["payload"].encode())
 
@@ -44,7 +45,7 @@ def _of_answer(who: str, ask: str) -> Effect:
 
 
 def settle(calls: Iterable[Call], effects: Iterable[Effect], programs: Sequence[Program]) -> None:
-    """Set `applied` of every call. programs: all versions of the document. A payload is logged as one of them spells it."""
+    """Set `applied` on every call. `programs` holds all versions of the document, as any of them may have encoded a payload."""
     left = Counter(effects)
     for call in sorted(calls, key=lambda call: call.outcome == UNKNOWN):
         if call.outcome in (DONE, UNKNOWN):
@@ -63,4 +64,4 @@ def _spelt(call: Call, programs: Sequence[Program]) -> Iterable[Effect]:
         try:
             yield Effect(call.who, channel, program.check_sent(channel, payload))
         except ClusterError:
-            continue  # this version does not take the message
+            continue  # this version rejects the message

@@ -1,5 +1,6 @@
-"""Names the handlers that run without a message: for alarms and for answers. What an alarm breaks is hard to understand if the
-log does not show it.
+"""Describes alarm and answer commands for the log of a run.
+
+No actor's message shows these handler calls, and a failure caused by an alarm is hard to understand if the log omits it.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ from cluster.shard.model.entries import CommandKind
 
 
 def handler_of(live: LiveDocument | None, kind: int, payload: bytes) -> str:
-    """The alarm or the answer that a command brings to this document next, as a call. Empty for other commands, and for one
-    that the document does not wait for.
+    """Format the document's next command as a handler call, if it is an alarm or answer that the document is waiting for.
+    Otherwise return an empty string.
     """
     pending = None if live is None or live.instance is None else live.instance.pending
     if kind not in (CommandKind.ALARM, CommandKind.ANSWER) or not isinstance(pending, PendingHandlers):
@@ -34,4 +35,4 @@ def handler_of(live: LiveDocument | None, kind: int, payload: bytes) -> str:
         return ""
     if "value" in given:
         return f"answer {ask.handler}({given['value']!r})"
-    return f"no answer {ask.handler}(): {given.get('refused', 'the time is up')}"
+    return f"no answer {ask.handler}(): {given.get('refused', 'timed out')}"

@@ -1,4 +1,4 @@
-"""Finds the chaos test that a command line names."""
+"""Loads the chaos test that is named on the command line."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ PROJECT: Final = "pyproject.toml"
 
 
 class NoSuchTest(Exception):
-    """There is no chaos test at this place, or several."""
+    """An error for a `FILE::CLASS` argument that does not identify exactly one importable chaos test."""
 
 
 @cache
 def load_test(place: str) -> Declaration:
-    """The test at `FILE::CLASS`; the class may be left out if the file has one.
+    """Load the test at `FILE::CLASS`. The class may be omitted if the file has only one test.
 
-    Raises NoSuchTest, also for a file that cannot be imported, and what `read_declaration` raises.
+    Raises NoSuchTest, even if the cause is an import error, and the errors of `read_declaration`.
     """
     name, _, wanted = place.partition("::")
     file = Path(name).resolve()
     if not file.is_file():
-        raise NoSuchTest(f"there is no file {name}")
+        raise NoSuchTest(f"file {name} does not exist")
     try:
         module = _imported(file)
     except Exception as error:
-        raise NoSuchTest(f"{name} cannot be imported: {type(error).__name__}: {error}") from error
+        raise NoSuchTest(f"cannot import {name}: {type(error).__name__}: {error}") from error
     tests = {
         name: value
         for name, value in vars(module).items()
@@ -41,12 +41,12 @@ def load_test(place: str) -> Declaration:
         (wanted,) = tests
     if wanted not in tests:
         known = " or ".join(f"{name}::{test}" for test in tests) or "a class that derives from Chaos[YourDocument]"
-        raise NoSuchTest(f"{place} names no chaos test: write {known}")
+        raise NoSuchTest(f"{place} does not identify a chaos test: specify {known}")
     return read_declaration(tests[wanted])
 
 
 def _imported(file: Path) -> Any:
-    """Import a test file as pytest does: from the folder of its project, and with the classes of the project's document."""
+    """Import a test file as pytest does: relative to its project root, and with the project's document classes."""
     root = next((folder for folder in file.parents if (folder / PROJECT).is_file()), file.parent)
     sys.path[:0] = [str(folder) for folder in dict.fromkeys((root, file.parent)) if str(folder) not in sys.path]
     if (root / PROJECT).is_file() and b"[tool.moot]" in (root / PROJECT).read_bytes():

@@ -1,12 +1,12 @@
-"""Names the parts of a run, so that a failing run can be repeated with only the few that it needs.
+"""Names the parts of a run, so that a failure can be reproduced with only the parts that it needs.
 
-    f4    the fifth fault       e0    a move of a replica, or a leadership transfer
-    s121  a step of an actor    p0    a split of a shard
-    sites    nodes do ordinary things early, late or in small pieces
-    restart  all nodes restart in the end
-    nothing  no part at all, for what fails at once
+    f4    the fifth fault       e0    a replica move or a leadership transfer
+    s121  a step of an actor    p0    a shard split
+    sites    nodes perform routine work early, late or in small batches
+    restart  all nodes restart at the end
+    nothing  no parts, for a test that fails immediately
 
-The names belong to a seed: a run draws all of its parts, and then leaves some out.
+Names are specific to a seed: a run generates all of its parts and then omits some.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ NOTHING: Final = "nothing"
 
 
 def names_of(small: Scenario, drawn: Scenario) -> list[str]:
-    """The parts of a drawn scenario that a smaller one still has."""
+    """Return the names of the parts of `drawn` that the shrunk scenario `small` still contains."""
     found = [name for part, name in _named(drawn) if any(part is kept for kept, _ in _named(small))]
     found += [SITES] if small.sites else []
     found += [RESTART] if small.limits.restarted else []
@@ -32,7 +32,7 @@ def names_of(small: Scenario, drawn: Scenario) -> list[str]:
 
 
 def only(drawn: Scenario, names: Collection[str]) -> Scenario:
-    """The scenario with only these parts. Raises ValueError for a name that it does not have."""
+    """Return the scenario with only these parts. Raises ValueError for an unknown name."""
     known = {name for _, name in _named(drawn)} | {SITES, RESTART, NOTHING}
     for name in names:
         if name not in known:
@@ -54,7 +54,7 @@ def only(drawn: Scenario, names: Collection[str]) -> Scenario:
 
 
 def _named(scenario: Scenario) -> Iterator[tuple[Any, str]]:
-    """Every part with its name."""
+    """Yield every part with its name."""
     assert scenario.authored is not None, "only an author's test has steps"
     lists = {"f": scenario.faults, "e": scenario.errands, "p": scenario.splits_ms, "s": scenario.authored.steps}
     for letter, parts in lists.items():

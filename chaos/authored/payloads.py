@@ -1,4 +1,4 @@
-"""Encodes what actors send, and decodes what they get."""
+"""Encodes the messages that actors send, and decodes the responses."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from cluster.simulate.document import plain, with_members
 
 
 def encoded(value: Any) -> bytes:
-    """Parameters or an answer as a client sends them."""
+    """Encode parameters or an answer as a client would."""
     return msgspec.json.encode(with_members(value), enc_hook=plain)
 
 
 def decoded(payload: bytes) -> Any:
-    """An answer as a client gets it."""
+    """Decode a response as a client would."""
     return msgspec.json.decode(payload) if payload else None
 
 
 def operation_of(call: Call) -> tuple[Kind, str, bytes]:
-    """What is sent for a call: the kind of the operation, its channel and its payload."""
+    """Return the operation kind, channel and payload for a call."""
     if call.channel in (ANSWERED, DECLINED):
         return Kind.ANSWER, "", encoded(call.parameters)
     if not call.request:
@@ -34,5 +34,5 @@ def operation_of(call: Call) -> tuple[Kind, str, bytes]:
 
 
 def answer_to(call: Call, payload: bytes) -> Any:
-    """What the actor gets for a call."""
+    """Decode the response to a call for its actor."""
     return answer_of(decoded(payload), call.request) if call.request else decoded(payload)

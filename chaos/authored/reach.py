@@ -1,4 +1,4 @@
-"""Finds what no run of a test has come to: messages that never took effect, and texts of `self.reached("somebody won")`."""
+"""Finds a test's coverage gaps: messages that never took effect, and `self.reached("label")` calls that never ran."""
 
 from __future__ import annotations
 
@@ -12,14 +12,18 @@ from cluster.chaos.declaration import Chaos, Declaration
 
 
 class Reached:
-    """What runs came to. messages: those that took effect. labels: what the test said."""
+    """The coverage accumulated over the runs of a chaos test.
+
+    messages: the channels and HTTP routes on which a message took effect.
+    labels: the labels that the test reported with `reached()`.
+    """
 
     def __init__(self) -> None:
         self.messages: set[str] = set()
         self.labels: set[str] = set()
 
     def missed(self, declaration: Declaration) -> list[str]:
-        """What a test could have come to and did not, in words. Empty if that is nothing."""
+        """Describe the messages and labels that no run covered. Returns an empty list if there are none."""
         declared = [version.program.declaration for version in versions_of(declaration)]
         messages = {name for each in declared for name in each.channels}
         messages |= {f"{route.method} {route.path}" for each in declared for route in each.routes.all}
@@ -31,7 +35,7 @@ class Reached:
 
 
 def labels_of(cls: type[Chaos[Any]]) -> set[str]:
-    """The texts that the source of a test class names."""
+    """Return the string literals that the source of a test class passes to `reached()`."""
     classes = [base for base in cls.__mro__ if issubclass(base, Chaos) and base is not Chaos]
     nodes = [node for base in classes for node in ast.walk(ast.parse(dedent(inspect.getsource(base))))]
     return {

@@ -1,4 +1,4 @@
-"""What people read when a chaos test fails: what happened, the state there, and how to see it again."""
+"""Formats the report of a failed chaos test: the events, the failing state, and the command that reproduces it."""
 
 from __future__ import annotations
 
@@ -12,15 +12,18 @@ from cluster.ids import Position
 LINES_SHOWN: Final = 15
 CHARACTERS_MAX: Final = 2_000
 LONG_MS: Final = 3_600_000.0
-"""From then on nobody reads milliseconds."""
+"""The elapsed time from which log lines show days and hours instead of milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A run that broke a promise.
+    """The description of a chaos run that failed.
 
-    check: what failed: a check, a rule or a handler. what: how. state: the state or the view that failed a check.
-    log: what happened until then, line by line. cause: the author's exception, if it is known.
+    check: the name of the check, rule or handler that failed.
+    what: the failure message.
+    state: the state or view that failed a check.
+    log: the events up to the failure, one per line.
+    cause: the author's exception, if known.
     """
 
     seed: int
@@ -32,7 +35,7 @@ class Failure:
 
 
 def moment(passed_ms: float) -> str:
-    """The beginning of a line of the log: how much time has passed for the document."""
+    """Format the elapsed document time as the prefix of a log line."""
     if passed_ms < LONG_MS:
         return f"{passed_ms:7.0f} ms"
     days, seconds = divmod(int(passed_ms / 1000), 86_400)
@@ -40,33 +43,33 @@ def moment(passed_ms: float) -> str:
 
 
 def state_line(position: Position | str, state: Any) -> str:
-    """A document as one line."""
+    """Format a document's position and state as one line."""
     return f"{position} {short(state)}"
 
 
 def view_line(who: str, view: Any) -> str:
-    """What an actor sees as one line."""
+    """Format an actor's view as one line."""
     return f"{who} sees {short(view)}"
 
 
 def short(value: Any) -> str:
-    """A value as JSON in one line, cut if it is long."""
+    """Format a value as one line of JSON, truncated if it is long."""
     return cut(json.dumps(value, ensure_ascii=False, default=str), CHARACTERS_MAX)
 
 
 def cut(text: str, characters_max: int) -> str:
-    """A text, or its beginning and how long it is."""
+    """Truncate a long string and append its full length."""
     return text if len(text) <= characters_max else f"{text[:characters_max]}… ({len(text)} characters)"
 
 
 def in_one_line(told: str) -> str:
-    """What a worker tells of a failure: its first line, and the last one of the traceback."""
+    """Condense a worker's error report to its first line and the last line of the traceback."""
     first, *others = told.splitlines()
     return f"{first} -> {others[-1]}" if others else first
 
 
 def legible(value: Any, room: int = 90, indent: str = "") -> str:
-    """A value as JSON, in which everything that fits has one line."""
+    """Pretty-print a value as JSON, keeping each nested value on one line if it fits."""
     text = json.dumps(value, ensure_ascii=False, default=str)
     if len(text) <= room or not value or not isinstance(value, dict | list):
         return text
@@ -81,8 +84,11 @@ def legible(value: Any, room: int = 90, indent: str = "") -> str:
 
 
 def failure_text(failure: Failure, again: str, shrunk: str = "", *, whole: bool = False) -> str:
-    """The report of one failure. again: the command that repeats it. shrunk: how much smaller than its seed the run is. whole:
-    with all that happened.
+    """Format the report of one failure.
+
+    again: the command that reproduces it.
+    shrunk: a line that describes how far the run was shrunk.
+    whole: whether to include the complete log.
     """
     shown = failure.log if whole else failure.log[-LINES_SHOWN:]
     left_out = len(failure.log) - len(shown)

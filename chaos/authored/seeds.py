@@ -1,4 +1,4 @@
-"""Runs the seeds of an author's test in simulated clusters. The test is in memory, or in a file that each process loads."""
+"""Runs an author's test in simulated clusters, one per seed. The test is in memory, or in a file that each process loads."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from cluster.chaos.declaration import Declaration
 
 
 def draw_test(place: str, seed: int) -> Scenario:
-    """The scenario of a seed for the test at a place."""
+    """Generate the scenario of a seed for the test at `place` (`FILE::CLASS`)."""
     return draw_authored(seed, plan_of(load_test(place), seed))
 
 
 def run_seed(declaration: Declaration, seed: int, reached: Reached | None = None) -> Failure | None:
-    """Run one seed of a test. Returns how it failed, if it did. reached: gets what the run came to."""
+    """Run one seed of a test. Returns the failure, if any, and adds the run's coverage to `reached`."""
     broken: list[Violation] = []
     outcome = run(draw_authored(seed, plan_of(declaration, seed)), on_violation=broken.append)
     if reached is not None:
@@ -27,5 +27,5 @@ def run_seed(declaration: Declaration, seed: int, reached: Reached | None = None
 
 
 def failure_of(outcome: Outcome, cause: BaseException | None = None) -> Failure:
-    """What an author is told about a failed run."""
+    """Convert the outcome of a failed run into the failure that the author sees."""
     return Failure(outcome.seed, outcome.checker, outcome.violation, outcome.document, outcome.story, cause)

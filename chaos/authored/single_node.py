@@ -1,5 +1,6 @@
-"""Runs a chaos test on `simulate()`: one node without other faults than restarts and lost connections. It takes a tenth of a
-second, and finds most mistakes that need no second node.
+"""Runs a chaos test on `simulate()`: a single node whose only faults are restarts and lost connections.
+
+A run takes a tenth of a second and finds most bugs that do not need a second node.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ LOSS: Final = 0.05
 
 
 def run(declaration: Declaration, seed: int, reached: Reached | None = None) -> Failure | None:
-    """Run one seed. Returns how it failed, if it did. reached: gets what the run came to."""
+    """Run one seed. Returns the failure, if any, and adds the run's coverage to `reached`."""
     with sealed():
         try:
             started = _Run(declaration, seed)
@@ -69,12 +70,17 @@ def run(declaration: Declaration, seed: int, reached: Reached | None = None) -> 
     if reached is not None:
         reached.messages |= {call.channel for call in started.calls if call.outcome == DONE}
         reached.labels |= started.labels
-    LIVING.discard(started.simulation)  # the report of a failed test shows simulations that the test made itself
+    LIVING.discard(started.simulation)  # a failed test's report should show only simulations that the test created
     return started.failure
 
 
 class _Run:
-    """One run. failure: the first broken promise. calls: what actors sent. labels: what the test said that it has reached."""
+    """One run of a chaos test on a single simulated node.
+
+    failure: the first violation.
+    calls: the messages that the actors sent.
+    labels: the labels that the test reported with `reached()`.
+    """
 
     def __init__(self, declaration: Declaration, seed: int) -> None:
         self.failure: Failure | None = None
@@ -88,7 +94,7 @@ class _Run:
         creator, *_ = declaration.actors
         self.simulation = simulate(declaration.document, by=None, key=declaration.key or None, seed=seed)
         _, *others = spaces_of(declaration.document, declaration.beside).items()
-        for space, bundle in others:  # before the constructor, which may want something of them
+        for space, bundle in others:  # deploy first, because the constructor may use them
             self.simulation.node.deploy(space, bundle)
         try:
             Visitor.create(self.simulation.visitor(creator), **declaration.create)
@@ -108,7 +114,7 @@ class _Run:
         self._seats = [_Seat(self, self.simulation.visitor(who)) for who in declaration.actors]
 
     def go(self) -> None:
-        """Carry out the steps, until something fails. Then check what must have come to hold."""
+        """Execute the steps until one fails, then run the `eventually` checks."""
         for step in draw_steps(self._seed, len(self._seats)):
             self._pass_time(step.at_ms)
             self._mishap(step, source_of(self._seed, step, "mishap"))
@@ -125,17 +131,17 @@ class _Run:
         self._settle()
 
     def end(self) -> None:
-        """Stop what functions do."""
+        """Stop the @worker functions."""
         self._workers.end()
 
     def _finish_work(self) -> None:
-        """Let time pass until no function is to be tried again, but not for ever."""
+        """Advance time until no worker has a retry pending, for at most AFTERWARDS_MS."""
         ends = self.simulation.now + timedelta(milliseconds=AFTERWARDS_MS)
         while self._workers.busy and self.failure is None and (due := self.due) is not None and due < ends:
             self.simulation.advance_to(max(due, self.simulation.now + timedelta(milliseconds=1)))
 
     def _pass_time(self, at_ms: float) -> None:
-        """Let time pass until a moment of the run, and deploy what is due."""
+        """Advance time to `at_ms` of the run, and deploy the versions that are due."""
         while self._deployments and self._deployments[0] <= at_ms:
             del self._deployments[0]
             version = self._declaration.later[-len(self._deployments) - 1]
@@ -170,7 +176,7 @@ class _Run:
         return self._workers.timetable.run()
 
     def _settle(self) -> None:
-        """Wait until everything holds that must come to hold."""
+        """Advance time until the `eventually` checks pass, for at most QUIET_MS."""
         effects = map(effect_in, self.simulation.history()["commands"])
         settle(self.calls, filter(None, effects), [version.program for version in versions_of(self._declaration)])
         run = Run([seat.actor for seat in self._seats], self.calls)
@@ -190,18 +196,18 @@ class _Run:
             self.simulation.advance(timedelta(seconds=1))
 
     def _mishap(self, step: Step, source: random.Random) -> None:
-        """Sometimes restart the node, or break the connection of the actor who comes next."""
+        """Randomly restart the node, or drop the connection of the next actor."""
         if source.random() < RESTART:
             self.note("the node restarts")
             self.simulation.restart()
         if source.random() < LOSS:
             seat = self._seats[step.actor]
-            self.note(f"{seat.actor.who} loses the connection, and is back at once")
+            self.note(f"{seat.actor.who} loses the connection and reconnects immediately")
             Visitor.drop(seat.visitor)
             Visitor.connect(seat.visitor)
 
     def look(self) -> None:
-        """Check the state, how handlers ended, and what actors see."""
+        """Check the state, the handler outcomes and the actors' views."""
         self._check_state()
         for failed in self.simulation.node.failures[:1]:
             self._examine(fail_handler, failed)
@@ -210,7 +216,7 @@ class _Run:
                 self._examine(check, self._test, self._declaration.shown, seat.actor, view)
 
     def _before(self, command: LogCommand) -> None:
-        """A command runs next, or runs again after a restart."""
+        """Called before each command runs, including when it is replayed after a restart."""
         self._check_state()
         live = self.simulation.node.document(self.simulation.document)
         if (
@@ -222,7 +228,7 @@ class _Run:
             self.note(told)
 
     def _check_state(self) -> None:
-        """Check the present state, unless that is done. Called before each command, so no position is left out."""
+        """Check the current state if it is new. Called before each command, so that no position is skipped."""
         position, instance = self._present
         if instance is not None and position > self._checked:
             self._checked = position
@@ -230,13 +236,13 @@ class _Run:
 
     @property
     def _present(self) -> tuple[Position, DocumentInstance | None]:
-        """The document now. None if it was deleted."""
+        """The document's current position and instance. The instance is None if the document was deleted."""
         live = self.simulation.node.document(self.simulation.document)
         return live.position, instance_in(live)
 
     def _examine(self, action: Callable[..., None], *given: Any) -> None:
-        """Call something that may raise Violation. Only the first counts. The run goes on to the end of the step, because the
-        node may be in the middle of a turn.
+        """Call a function and record the run's first Violation. The step is allowed to finish, because the node may be in the
+        middle of a turn.
         """
         if self.failure is None:
             try:
@@ -257,7 +263,7 @@ class _Run:
 
 
 class _Seat:
-    """One actor at `simulate()`. See `cluster.chaos.actor.Seat`."""
+    """The driver of one actor in a single-node run. It implements `cluster.chaos.actor.Seat` on `simulate()`."""
 
     def __init__(self, run: _Run, visitor: Visitor) -> None:
         self.actor = Actor(visitor.who, self, run.route_of)
@@ -278,7 +284,7 @@ class _Seat:
         return self._run.simulation.open_asks(Principal.parse(self.actor.who))
 
     def enter(self) -> None:
-        """Open the window, unless it is open. The gate may refuse that, and `on.connect` may refuse it or fail."""
+        """Open the actor's watch if it is not open. The gate may deny it, and `on.connect` may refuse it or fail."""
         if self._screen is None or self._screen.ended is not None:
             self._seen, self.view = 0, None
             try:
@@ -288,13 +294,13 @@ class _Seat:
             self._run.look()
 
     def leave(self) -> None:
-        """Close the window."""
+        """Close the actor's watch."""
         if self._screen is not None:
             self._screen.close()
             self._screen, self.view = None, None
 
     def send(self, call: Call) -> None:
-        """Send a message, and let the actor know how it ended."""
+        """Send a message and record its outcome in `call`."""
         self._run.calls.append(call)
         try:
             end(call, self._answer(call), None)
@@ -312,7 +318,7 @@ class _Seat:
         return Visitor.send(self.visitor, call.channel, call.parameters)
 
     def take_views(self) -> Iterator[Any]:
-        """Each view that the actor has received since the last call."""
+        """Yield each view that the actor has received since the last call."""
         screen = self._screen
         if screen is None:
             return

@@ -1,8 +1,8 @@
-"""Draws what actors do, and carries it out.
+"""Generates and executes the steps of actors.
 
-A step is one actor at one time. It tries the rules in a random order until one of them sends something that is not refused.
-So a rule needs no conditions, and few steps are wasted. All randomness of a step comes from the seed and its number: if one is
-left out, the others draw the same numbers.
+In a step, one actor tries the rules in random order until a rule sends a message that is not refused. Rules therefore need no
+preconditions, and few steps are wasted. A step's randomness depends only on the seed and the step's number, so omitting one
+step does not change the random numbers of the others.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ from cluster.chaos.declaration import Chaos, Declaration, Rule
 from cluster.errors import Applied, ClusterError, InvalidPayload, UnknownChannel, UnknownRoute
 
 LASTS_MS: Final = 4_000.0
-"""How long actors act in one run, in simulated time."""
+"""The simulated time during which actors take steps in one run."""
 STEPS: Final = 120
 PAUSES: Final = 8
 AFTERWARDS_MS: Final = 3_600_000.0
-"""So much more time passes at most while functions with @worker are to be tried again."""
+"""The maximum extra time to wait for pending retries of @worker functions."""
 MISTAKES: Final = (UnknownChannel, UnknownRoute, InvalidPayload)
-"""Errors that only a wrong rule can cause."""
+"""The errors that indicate a bug in a rule."""
 QUIET_MS: Final = 6_000.0
-"""What must come to hold may take so long after the last fault: a connection that is lost is given up after 5 s."""
+"""How long the `eventually` checks may take to pass after the last fault. A lost connection expires after 5 s."""
 TWICE: Final = 0.2
-"""Share of answers of workers that are sent twice."""
+"""The fraction of workers' answers that are sent twice."""
 _OVER: Final = object()
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One actor does something. number: names the step; its random numbers depend on it."""
+    """One scheduled action of one actor in a chaos test. `number` identifies the step and seeds its random numbers."""
 
     at_ms: float
     actor: int
@@ -45,21 +45,23 @@ class Step:
 
 
 def draw_steps(seed: int, actors: int) -> tuple[Step, ...]:
-    """Draw the steps of a run, in order of time."""
+    """Generate the steps of a run, in time order."""
     source = random.Random(f"{seed}/steps")
     drawn = sorted((round(source.uniform(0, LASTS_MS), 1), source.randrange(actors)) for _ in range(STEPS))
     return tuple(Step(at_ms, actor, number) for number, (at_ms, actor) in enumerate(drawn))
 
 
 def draw_deployments(seed: int, versions: int) -> list[float]:
-    """Draw when each later version of the document is deployed."""
+    """Choose the time at which each later version of the document is deployed."""
     source = random.Random(f"{seed}/later")
     return sorted(round(source.uniform(0.1, 0.9) * LASTS_MS, 1) for _ in range(versions))
 
 
 class Pauses:
-    """When the time of a test passes that is longer than its run: in a few pauses of very different lengths, in which actors do
-    nothing. So a reminder comes before somebody answers, and somebody answers before the next one.
+    """The idle periods that stretch a short run to the duration that a test declares.
+
+    The extra time passes in a few pauses of widely varying length, during which no actor acts. This interleaves timers with
+    actions: a reminder can fire before a user answers, and the user can answer before the next reminder.
     """
 
     def __init__(self, seed: int) -> None:
@@ -69,12 +71,12 @@ class Pauses:
         self._shares = [0.0, *accumulate(length / sum(lengths) for length in lengths)]
 
     def share(self, at_ms: float) -> float:
-        """How much of the time has passed at a moment of the run, from 0 to 1."""
+        """Return the fraction of the extra time that has passed at `at_ms` of the run, from 0 to 1."""
         return 1.0 if at_ms >= LASTS_MS else self._shares[bisect_right(self._begin_ms, at_ms)]
 
 
 def end(call: Call, answer: Any, error: Exception | None) -> None:
-    """Note how a message ended for its actor."""
+    """Record the outcome of a message as its actor observed it."""
     call.answer, call.error = answer, error
     if error is None:
         call.outcome = DONE
@@ -85,12 +87,16 @@ def end(call: Call, answer: Any, error: Exception | None) -> None:
 
 
 def source_of(seed: int, step: Step, purpose: str) -> random.Random:
-    """The random numbers of one step for one purpose."""
+    """Return the random number generator of one step for one purpose."""
     return random.Random(f"{seed}/{purpose}/{step.number}")
 
 
 class Task:
-    """One step of an actor in progress. source: its random numbers. ended: called when it is over."""
+    """An actor's step in progress: a coroutine that tries the test's rules and suspends at each message.
+
+    source: the step's random number generator.
+    ended: called when the step finishes.
+    """
 
     def __init__(
         self,
@@ -107,19 +113,19 @@ class Task:
         self._ended = ended
 
     def go_on(self) -> None:
-        """Go on until the next message waits for its answer. Raises Violation if a rule fails, other than by a refusal."""
+        """Resume until the next message awaits its response. Raises Violation if a rule fails other than by a refusal."""
         with repeatable(lambda: f"rule {self._rule}"):
             waits_for = next(self._waits, _OVER)
         if waits_for is _OVER:
             self._ended()
         elif not isinstance(waits_for, Message):
-            raise Violation(f"rule {self._rule}", f"it awaits {waits_for!r}: a rule awaits only the messages of its actor")
+            raise Violation(f"rule {self._rule}", f"it awaits {waits_for!r}: a rule may await only its actor's messages")
 
     async def _try(self, test: Chaos[Any], actor: Actor, rules: Sequence[Rule]) -> None:
         sees = actor.view is not None
         for rule in rules:
             if sees and actor.view is None:
-                return  # it has left, or lost its window: rules may rely on what an actor sees
+                return  # the actor left or lost its watch, and rules may rely on its view
             self._rule = rule.name
             before = len(actor.calls)
             try:
@@ -129,14 +135,14 @@ class Task:
             except Exception as error:
                 if isinstance(error, self._mistakes) or not any(error is call.error for call in actor.calls[before:]):
                     unseen = actor.view is None and "NoneType" in str(error)
-                    hint = " (me.view is None: it is not let in)" if unseen else ""
+                    hint = " (me.view is None: the actor was denied access)" if unseen else ""
                     raise blamed(f"rule {rule.name}", error, hint) from error
             for message in actor.take_unsent():
-                raise Violation(f"rule {rule.name}", f"{message.call} was not sent: write `await` before it")
+                raise Violation(f"rule {rule.name}", f"{message.call} was not sent: add `await` before it")
             if any(call.outcome in (DONE, UNKNOWN) for call in actor.calls[before:]):
                 return
 
 
 def _in_drawn_order(rules: Sequence[Rule], source: random.Random) -> list[Rule]:
-    """All rules. The higher the weight, the earlier (Efraimidis and Spirakis, 2006)."""
+    """Return the rules in a weighted random order (Efraimidis and Spirakis, 2006). Heavier rules tend to come first."""
     return sorted(rules, key=lambda rule: source.random() ** (1 / rule.weight), reverse=True)

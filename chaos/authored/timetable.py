@@ -1,4 +1,4 @@
-"""What is to happen by the time of the document, which may pass faster than that of the run."""
+"""A timer queue that follows the document's clock, which may advance faster than the run's clock."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ from collections.abc import Callable
 from typing import Any, Final
 
 _AT_ONCE_MS: Final = 0.01
-"""Times that are so close are the same: they are sums of floats."""
+"""The tolerance for comparing times, which are sums of floats."""
 
 
 class Timetable:
-    """A `Clock` for event loops. now_ms: the time of the document, in Unix milliseconds. wake: called with the longest time
-    until `run` is to be called.
+    """A timer queue that implements `Clock` for simulated event loops, using the document's time.
+
+    now_ms: returns the document's time, in Unix milliseconds.
+    wake: called with the maximum delay before `run` must be called.
     """
 
     def __init__(self, now_ms: Callable[[], float], wake: Callable[[float], None] = lambda delay_ms: None) -> None:
@@ -29,18 +31,18 @@ class Timetable:
 
     @property
     def due_ms(self) -> float:
-        """When something happens next. Infinite if nothing does."""
+        """The time of the next timer, or infinity if there is none."""
         return self._heap[0][0] if self._heap else math.inf
 
     def after(self, delay_ms: float, kind: str, *arguments: Any) -> None:
-        """See Clock. kind: "call"."""
+        """See Clock. `kind` must be "call"."""
         action, *given = arguments
         self._order += 1
         heapq.heappush(self._heap, (self.now_ms + delay_ms, self._order, action, tuple(given)))
         self._wake(delay_ms)
 
     def run(self) -> bool:
-        """Do what is due. Returns whether there was something."""
+        """Run the timers that are due. Returns whether there were any."""
         ran = False
         while self.due_ms <= self.now_ms + _AT_ONCE_MS:
             _, _, action, given = heapq.heappop(self._heap)

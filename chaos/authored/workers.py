@@ -1,12 +1,12 @@
-"""Everybody whom a document asks: functions with @worker, and those whom the test plays with `@answers`.
+"""The simulated workers that answer a document's asks: @worker functions, and principals that the test plays with `@answers`.
 
-They live by the time of the document, so five minutes between two attempts cost no more than an alarm. What they do depends on
-the seed and on the question only.
+They run on the document's clock, so a five-minute retry delay costs no more than an alarm. Their behaviour depends only on the
+seed and the ask.
 
-Functions run as `moot worker` runs them, but in one thread. Sometimes their process is killed just before it answers, or the
-answer comes when the time is up.
+Functions run as under `moot worker`, but in a single thread. At random, a worker is killed just before it answers, or its
+answer is delayed until the deadline.
 
-Invariant: nobody works on a question that is closed, but to undo what was done for it.
+Invariant: no worker starts on a closed ask, except to undo the work that was done for it.
 """
 
 from __future__ import annotations
@@ -43,25 +43,28 @@ from cluster.workers.task_backend import Step
 
 _MS: Final = timedelta(milliseconds=1)
 ANSWERS_MS: Final = (1.0, 800.0)
-"""Workers begin within this time."""
+"""The range of the delay before a worker starts on an ask."""
 KILLED: Final = 0.2
-"""Share of answers before which the process of a function is killed."""
+"""The probability that a function's process is killed just before it answers."""
 LATE: Final = 0.1
-"""Share of answers of functions that come when the time is up, if the run lasts so long."""
-REPLACE: Final = "let the test replace it, as in `shop.workers.provider = Provider()`: a run repeats with its seed only"
+"""The probability that a function's answer is delayed until the deadline, if the run lasts that long."""
+REPLACE: Final = "replace it with a fake in the test, as in `shop.workers.provider = Provider()`, so that runs are reproducible"
 
 Told = Callable[[ClusterError | None], None]
 
 
 class Submit(Protocol):
-    """Sends an answer. told: called when its end is known, with the error if there is one."""
+    """A callback that sends a worker's answer to the document. It calls `told` on completion, with the error or None."""
 
     def __call__(self, who: str, payload: bytes, key: bytes, told: Told) -> None: ...
 
 
 class Workers:
-    """All of one run. note: tells in the log who has done what. ends: when the time of the test is over. underway: how many
-    answers were sent whose end is not known.
+    """All simulated workers of one chaos run.
+
+    note: adds a principal's action to the log of the run.
+    ends: the time at which the test ends.
+    underway: the number of answers in flight.
     """
 
     def __init__(
@@ -90,16 +93,16 @@ class Workers:
 
     @property
     def now(self) -> datetime:
-        """The time of the document."""
+        """The document's current time."""
         return EPOCH + timedelta(milliseconds=self.timetable.now_ms)
 
     @property
     def busy(self) -> bool:
-        """Whether somebody works on something, or will try again."""
+        """Whether any worker is active or has a retry pending."""
         return bool(self.underway or self._planned) or any(each.loop.busy for each in self._served)
 
     def look(self, open_asks: Callable[[Principal], Iterable[OpenAsk]]) -> None:
-        """Begin to work on new questions. open_asks: those that the document now has for somebody."""
+        """Start work on new asks. `open_asks` returns the document's open asks for a principal."""
         asked = [(worker, ask) for principal, worker in self._all for ask in open_asks(principal)]
         self._open = {ask.id for _, ask in asked}
         for worker, ask in asked:
@@ -109,11 +112,11 @@ class Workers:
                 self.after(source.uniform(*ANSWERS_MS), worker.begin, ask, source)
 
     def is_open(self, ask: str) -> bool:
-        """Whether a question still waits for an answer."""
+        """Whether an ask is still waiting for an answer."""
         return ask in self._open
 
     def after(self, delay_ms: float, action: Callable[..., object], *given: Any) -> None:
-        """Do something later. Until then, somebody is busy."""
+        """Schedule an action. `busy` is true until it has run."""
 
         def planned() -> None:
             self._planned -= 1
@@ -123,13 +126,15 @@ class Workers:
         self.timetable.after(delay_ms, "call", planned)
 
     def send(self, who: str, payload: bytes, source: random.Random, told: Told = lambda error: None) -> None:
-        """Send an answer. Raises Violation later if no handler can take it: not here, because functions may raise anything."""
+        """Send an answer. An invalid payload raises Violation later, from a timer, because here it would pass for a function's
+        error.
+        """
         given = decoded(payload)
-        what = f"answers {given['value']!r}" if "value" in given else f"gives no answer: {given['refused']}"
+        what = f"answers {given['value']!r}" if "value" in given else f"declines: {given['refused']}"
 
         def ended(error: ClusterError | None) -> None:
             self.underway -= 1
-            if error is not None:  # otherwise the log has it as a command of the document
+            if error is not None:  # a successful answer is already logged as a command
                 self.note(who, f"{what} -> {error.details.get('name') or type(error).__name__}")
             if isinstance(error, InvalidPayload | TooLarge):
                 raise Violation(f"worker {who}", error.message) from error
@@ -139,13 +144,13 @@ class Workers:
         self.timetable.after(0.0, "call", self._submit, who, payload, source.randbytes(16), ended)
 
     def end(self) -> None:
-        """The run is over."""
+        """Stop all functions at the end of the run."""
         for each in self._served:
             each.loop.end_now()
 
 
 class _Played:
-    """Somebody whose answers the test gives."""
+    """A simulated principal whose answers come from an `@answers` method of the test."""
 
     def __init__(self, workers: Workers, worker: Worker) -> None:
         self.principal = worker.principal
@@ -153,7 +158,7 @@ class _Played:
         self._worker = worker
 
     def begin(self, ask: OpenAsk, source: random.Random) -> None:
-        """Answer a question, sometimes twice."""
+        """Answer an ask, sometimes twice."""
         workers = self._workers
         answer = None if ask.is_undo else answer_of(workers.test, self._worker, decoded(ask.request), ask.id)
         if answer is None:
@@ -166,7 +171,11 @@ class _Played:
 
 @dataclass(frozen=True, slots=True)
 class _Work:
-    """A question that a function was called for. source: of what happens to it. first: when that was."""
+    """An ask for which a @worker function has been called.
+
+    source: the random number generator for the ask's faults.
+    first: the time of the first attempt.
+    """
 
     ask: OpenAsk
     source: random.Random
@@ -174,7 +183,7 @@ class _Work:
 
 
 class _Served(AnsweringBackend):
-    """The functions of one principal. See `cluster.workers.task_backend.TaskBackend`."""
+    """A simulated worker process that runs one principal's @worker functions. It implements `TaskBackend`."""
 
     def __init__(self, workers: Workers, principal: str, functions: list[Function[..., Any]]) -> None:
         self.principal = principal
@@ -190,16 +199,16 @@ class _Served(AnsweringBackend):
             action()
 
     def begin(self, ask: OpenAsk, source: random.Random, number: int = 1) -> None:
-        """Try to answer a question, unless it is closed. number: of the attempt."""
+        """Start attempt `number` at an ask, unless the ask is closed."""
         if self._workers.is_open(ask.id):
             request = decoded(ask.request)
             if not ask.is_undo and chosen(self._functions, request) is None:
-                raise Violation(f"worker {self.principal}", f"no function of the test takes what the document asks: {request}")
+                raise Violation(f"worker {self.principal}", f"no @worker function of the test accepts this request: {request}")
             work = self._work.setdefault(ask.id, _Work(ask, source, self.now()))
             tried = Ask(ask.id, self._workers.document, EPOCH + timedelta(milliseconds=ask.due_ms), number)
             self.loop.begin(attempt(self._functions, Question(tried, request, self.now() - work.first), self))
 
-    # -- what an attempt needs ---------------------------------------------------------------------------------------
+    # -- TaskBackend -------------------------------------------------------------------------------------------------
 
     def now(self) -> datetime:
         """See TaskBackend."""
@@ -220,10 +229,10 @@ class _Served(AnsweringBackend):
         return await super().answer(who, ask, answer, since)
 
     async def _again(self, ask: Ask, answer: bytes) -> bytes:
-        """The process was killed before it could answer, and another one calls the function again. If that fails, the first
-        answer counts: nobody would undo it.
+        """Simulate a crash before the answer by calling the function again, as a new process would. If that call fails, the
+        first answer is used, because nothing would undo its work.
         """
-        self._workers.note(self.principal, "is killed before it has answered, and begins again")
+        self._workers.note(self.principal, "is killed before it answers, and retries")
         found = chosen(self._functions, decoded(self._work[ask.id].ask.request))
         assert found is not None, "it has answered"
         function, request = found
@@ -234,7 +243,7 @@ class _Served(AnsweringBackend):
             return answer
 
     async def submitted(self, who: str, ask: Ask, payload: bytes) -> ClusterError | None:
-        """See AnsweringDesk."""
+        """See AnsweringBackend."""
         told: asyncio.Future[ClusterError | None] = asyncio.get_running_loop().create_future()
         self._workers.send(who, payload, self._work[ask.id].source, told.set_result)
         return await told
@@ -257,12 +266,12 @@ class _Served(AnsweringBackend):
         raise AssertionError("a run has no threads: see _in_one_thread")
 
     def told(self, text: str) -> None:
-        """See TaskBackend. The log has no room for a traceback."""
+        """See TaskBackend. Tracebacks are condensed to one line of the log."""
         self._workers.note(self.principal, in_one_line(text))
 
 
 def _in_one_thread(function: Function[..., Any]) -> Function[..., Any]:
-    """The same functions, as coroutines: a run has no threads."""
+    """Return a copy of the function and its undo as coroutines, because a run has no threads."""
 
     def awaited(plain: Callable[..., Any] | None) -> Callable[..., Any] | None:
         if plain is None or inspect.iscoroutinefunction(plain):

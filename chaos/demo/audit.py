@@ -1,7 +1,8 @@
 """Checks the demo's document on every node after the run.
 
-The document's history decides whether messages were lost or duplicated: it must hold one creation and then every message once,
-in order, with the payload that was sent. The text must be the expected one, and the records of all replicas must be equal.
+The document's history shows whether messages were lost or duplicated: it must contain the creation and then every message
+exactly once, in order, with the payload that was sent. The text must match the recording, and all replicas must have identical
+checkpoints.
 """
 
 from __future__ import annotations
@@ -22,11 +23,13 @@ CONVERGED_TIMEOUT_S: Final = 60.0
 
 @dataclass(slots=True)
 class Audit:
-    """The result of one check of all nodes.
+    """The result of checking the demo's document on all nodes.
 
-    lost, duplicated: how many messages are missing from the history, or too many in it, on the worst node. in_order: every
-    message is in its place with its payload. text_matches: on every node, both for a linearizable read and for a read of any
-    replica. hashes_equal: all replicas have the same record at the same position. trouble: descriptions of what is wrong.
+    lost, duplicated: the number of missing and surplus messages in the history, on the worst node.
+    in_order: whether every message is at its expected index with its payload.
+    text_matches: whether every node returns the expected text, for both a linearizable read and a replica read.
+    hashes_equal: whether all replicas have the same checkpoint at the same position.
+    trouble: a description of each problem.
     """
 
     lost: int = 0
@@ -39,7 +42,7 @@ class Audit:
 
     @property
     def passed(self) -> bool:
-        """Whether nothing was lost, duplicated, reordered or different."""
+        """Whether all checks passed."""
         sound = self.in_order and self.text_matches and self.hashes_equal
         return not self.lost and not self.duplicated and sound and not self.trouble
 
@@ -53,10 +56,10 @@ async def audit(live: LiveCluster, space: str, key: str, text: str, payloads: li
     if len({answer.record_hash for answer in inspected.values()}) != 1:
         found.hashes_equal = False
         hashes = ", ".join(f"{node} {answer.record_hash.hex()[:16]}" for node, answer in inspected.items())
-        found.trouble.append(f"records differ: {hashes}")
+        found.trouble.append(f"checkpoints differ: {hashes}")
     if len({answer.chain for answer in inspected.values()}) != 1:
         found.hashes_equal = False
-        found.trouble.append("chains differ")
+        found.trouble.append("hash chains differ")
     await asyncio.gather(*(_check_text(live, node, space, key, text, payloads, found) for node in live.nodes))
     for node in await live.holders(space, key):
         async with live.client(node) as client:
@@ -70,7 +73,7 @@ async def _check_text(
     async with live.client(node) as client:
         linearizable = await client.read(space, key)
         local = await client.read(space, key, consistency=Consistency.AT_LEAST, at_least=Position(1, 1 + len(payloads)))
-        for how, answer in (("linearizable", linearizable), ("a replica", local)):
+        for how, answer in (("linearizable", linearizable), ("replica read", local)):
             if answer.value["body"] != text:
                 found.text_matches = False
                 found.trouble.append(f"{node.node_id}, {how}: the text differs at {answer.position}")
@@ -88,18 +91,16 @@ async def _history(client: Any, space: str, key: str) -> list[Any]:
 
 
 def check_history(node: str, commands: list[Any], payloads: list[bytes], found: Audit) -> None:
-    """Check a history that one node has. It must be a creation and then exactly the payloads. commands: of type
-    HistoryCommand.
-    """
+    """Check that one node's history, a list of HistoryCommand, consists of the creation followed by exactly `payloads`."""
     count = len(commands) - 1
     found.lost = max(found.lost, len(payloads) - count)
     found.duplicated = max(found.duplicated, count - len(payloads))
     if len(commands) != 1 + len(payloads):
-        found.trouble.append(f"{node}: the history has {count} messages, {len(payloads)} were acknowledged")
+        found.trouble.append(f"{node}: the history has {count} messages, but {len(payloads)} were acknowledged")
     for place, (command, payload) in enumerate(zip(commands[1:], payloads, strict=False)):
         if command.code != "OK" or json.loads(command.payload) != json.loads(payload) or command.position.index != place + 2:
             found.in_order = False
             found.trouble.append(
-                f"{node}: message {place} is not in its place (index {command.position.index}, {command.code})"
+                f"{node}: message {place} does not match the history (index {command.position.index}, {command.code})"
             )
             return

@@ -1,13 +1,13 @@
-"""Recordings of two authors who edit one text at the same time.
+"""Recordings of two authors who edit one text concurrently.
 
-A file has `{kind: "concurrent", numAgents, endContent, txns: [{agent, parents, patches: [[position, deleted, inserted]]}]}`. A
-position refers to the text that the author saw, which is the text after the transaction's parents.
+The file format is `{kind: "concurrent", numAgents, endContent, txns: [{agent, parents, patches: [[position, deleted,
+inserted]]}]}`. A position refers to the text that the author saw, which is the text after the transaction's parents.
 
-When a recording is replayed at another speed, the authors see more or less of each other's text, and the recorded positions
-would refer to other places. So each patch becomes a stroke, which refers to characters: the one that it is typed after, and
-those that it deletes.
+When a recording is replayed at a different speed, each author sees more or less of the other's text, so the recorded positions
+are no longer valid. Each patch is therefore converted to a stroke, which refers to characters by ID: the character that
+precedes the insertion, and the characters to delete.
 
-Invariant: a stroke refers only to characters of its own author, and of the other author's first `needs` strokes.
+Invariant: a stroke refers only to characters from its own author and from the other author's first `needs` strokes.
 """
 
 from __future__ import annotations
@@ -25,22 +25,23 @@ from chaos.demo.recording import NotARecording, Patch, patch_of, unpacked
 CONCURRENT: Final = "concurrent"
 AUTHORS: Final = 2
 START: Final = -1
-"""Stands for the character before the first one."""
+"""A sentinel for the character before the first one."""
 
 Character = int
-"""The name of a character: its number among all that its author typed, times AUTHORS, plus the author."""
+"""A character ID: the character's index among all that its author typed, times AUTHORS, plus the author's number."""
 
 
 def names_of(author: int, typed: int, text: str) -> list[Character]:
-    """The names of the characters of a text. typed: how many its author had typed before."""
+    """Return the IDs of the characters of `text`. `typed` is the number of characters that the author typed before it."""
     return [(typed + each) * AUTHORS + author for each in range(len(text))]
 
 
 @dataclass(frozen=True, slots=True)
 class Stroke:
-    """One change by one author.
+    """One text edit by one author, expressed in character IDs instead of positions.
 
-    needs: how many strokes of the other author must come before it. after: the character before the inserted text.
+    needs: the number of the other author's strokes that must be applied first.
+    after: the character that precedes the inserted text.
     """
 
     needs: int
@@ -51,7 +52,11 @@ class Stroke:
 
 @dataclass(frozen=True, slots=True)
 class ConcurrentRecording:
-    """What two authors typed. strokes: by author. end: the recorded text at the end."""
+    """An editing trace of two concurrent authors.
+
+    strokes: the edits of each author.
+    end: the recorded final text.
+    """
 
     name: str
     strokes: tuple[tuple[Stroke, ...], ...]
@@ -64,7 +69,7 @@ class ConcurrentRecording:
 
     @property
     def characters_left(self) -> Counter[str]:
-        """How often each letter must be in the text at the end. This does not depend on who was faster."""
+        """The number of times each letter must occur in the final text, regardless of how the edits interleave."""
         deleted = {name for strokes in self.strokes for stroke in strokes for name in stroke.deletes}
         left: Counter[str] = Counter()
         for author, strokes in enumerate(self.strokes):
@@ -73,14 +78,14 @@ class ConcurrentRecording:
         return left
 
     def first(self, count: int) -> ConcurrentRecording:
-        """A recording of the first strokes of each author, without those that need later ones."""
+        """Return a recording of each author's first strokes, omitting those that depend on later ones."""
         share = count // AUTHORS
         kept = tuple(tuple(stroke for stroke in strokes[:share] if stroke.needs <= share) for strokes in self.strokes)
         return ConcurrentRecording(self.name, kept, "")
 
 
 class Characters:
-    """A text as a list of the names of its characters. For each deleted character it remembers the character before it."""
+    """A text represented as a list of character IDs. It remembers the predecessor of each deleted character."""
 
     __slots__ = ("_before", "names")
 
@@ -92,7 +97,7 @@ class Characters:
         return len(self.names)
 
     def position_after(self, name: Character) -> int:
-        """The position after a character. If it was deleted: after the closest character before it that is still there."""
+        """Return the position after a character or, if it was deleted, after its closest remaining predecessor."""
         while name in self._before:
             name = self._before[name]
         return 0 if name == START else self.names.index(name) + 1
@@ -110,9 +115,11 @@ class Characters:
 
 
 class _Typist:
-    """One author, and the text as it sees it.
+    """One author's copy of the text, used to convert positional patches into `Stroke` edits.
 
-    strokes: its own. names: of the characters that each of them inserted. seen: how many strokes of the other author it has.
+    strokes: the author's own edits.
+    names: the IDs of the characters that each of those edits inserted.
+    seen: the number of the other author's edits that have been applied.
     """
 
     def __init__(self, author: int) -> None:
@@ -133,7 +140,7 @@ class _Typist:
         self.seen = max(self.seen, count)
 
     def edit(self, needs: int, at: int, deleted: int, inserted: str) -> None:
-        """Make a stroke of a patch. needs: see Stroke."""
+        """Convert a patch to a stroke and apply it. See Stroke for `needs`."""
         text = self.characters.names
         self.strokes.append(Stroke(needs, text[at - 1] if at else START, tuple(text[at : at + deleted]), inserted))
         self.names.append(names_of(self._author, self._typed, inserted))
@@ -142,7 +149,7 @@ class _Typist:
 
 
 def is_concurrent(path: Path) -> bool:
-    """Whether a file says that it is a recording of two authors. Raises NotARecording, or OSError if it cannot be read."""
+    """Whether a file declares itself a two-author recording. Raises NotARecording, or OSError if it cannot be read."""
     return isinstance(found := _read(path), dict) and found.get("kind") == CONCURRENT
 
 
@@ -156,10 +163,10 @@ def load_concurrent(path: Path) -> ConcurrentRecording:
     except (ValueError, KeyError, TypeError, IndexError) as error:
         raise NotARecording(f"{path} is not a recording of {AUTHORS} authors: {error!r}") from None
     if not isinstance(end, str) or not transactions:
-        raise NotARecording(f"{path} is not a recording of {AUTHORS} authors: it lacks a text or transactions")
+        raise NotARecording(f"{path} is not a recording of {AUTHORS} authors: the text or the transactions are missing")
     recording = ConcurrentRecording(path.name, strokes, end)
     if Counter(end) != recording.characters_left:
-        raise NotARecording(f"{path} contradicts itself: its transactions do not leave the characters of its end")
+        raise NotARecording(f"{path} is inconsistent: its transactions do not produce the characters of endContent")
     return recording
 
 
@@ -195,7 +202,9 @@ def _strokes(transactions: list[Transaction]) -> tuple[tuple[Stroke, ...], ...]:
         typist.see(typists[other], version[other])
         for at, deleted, inserted in patches:
             if not 0 <= at <= at + deleted <= len(typist.characters):
-                raise ValueError(f"transaction {number} edits {at}..{at + deleted} of a text of {len(typist.characters)}")
+                raise ValueError(
+                    f"transaction {number} edits {at}..{at + deleted} of a text of length {len(typist.characters)}"
+                )
             typist.edit(version[other], at, deleted, inserted)
         version[author] = len(typist.strokes)
         versions.append(version)

@@ -1,8 +1,8 @@
-"""Runs the demo with two authors: two clients edit one text at the same time, and its leader is killed.
+"""Runs the demo with two authors: two clients edit one text concurrently while the document's leader is killed.
 
-The authors type as fast as they can. An author waits only if its next stroke refers to text of the other that has not arrived
-yet. At the end both clients and all nodes must have the same text, with every character that was typed and not deleted exactly
-once.
+The authors type as fast as they can. An author waits only if its next stroke refers to text from the other author that has not
+arrived yet. At the end, both clients and all nodes must have the same text, and it must contain every typed and undeleted
+character exactly once.
 """
 
 from __future__ import annotations
@@ -29,14 +29,17 @@ from cluster.local.local_cluster import LocalNode
 
 FIELD: Final = "body"
 STROKES_A_SLICE: Final = 8
-"""After this many strokes an author lets other tasks run."""
+"""The number of strokes after which an author yields to other tasks."""
 DOWN_S: Final = 0.5
 CONVERGED_TIMEOUT_S: Final = 60.0
 
 
 @dataclass(slots=True)
 class ConcurrentResult:
-    """The result of the demo. `to_dict` has the keys of --json. as_recorded: the text is the recorded one."""
+    """The result of the two-author demo. `to_dict` returns the output of --json.
+
+    as_recorded: whether the final text equals the recorded one.
+    """
 
     recording: str
     seed: int
@@ -80,9 +83,9 @@ class ConcurrentResult:
 
 
 class Author:
-    """Types the strokes of one author into a live text editor.
+    """A simulated user who types one author's recorded edits into a `TextEditor`.
 
-    It tracks the name of every character in the editor's text, to find the positions that strokes refer to.
+    It tracks the ID of every character in the editor's text, in order to resolve each edit to a position.
     """
 
     def __init__(self, number: int, recording: ConcurrentRecording) -> None:
@@ -96,7 +99,7 @@ class Author:
         self._seen = 0
 
     def others(self, splices: list[Splice]) -> None:
-        """Edits of the other author have arrived. Its characters arrive in the order in which it typed them."""
+        """Apply edits from the other author, whose characters arrive in the order in which they were typed."""
         for at, delete, insert in splices:
             self._characters.splice(at, delete, names_of(self._other, self._seen, insert))
             self._seen += len(insert)
@@ -133,7 +136,7 @@ async def run_concurrent(
     seed: int = 0,
     shards: int = SHARDS_DEFAULT,
 ) -> ConcurrentResult:
-    """Run the demo in an empty folder. Raises NotReached if the cluster does not recover, ClusterError if a client fails."""
+    """Run the demo in an empty directory. Raises NotReached if the cluster does not recover, ClusterError if a client fails."""
     spectator.phase(f"starting {nodes} nodes")
     result = ConcurrentResult(recording.name, seed, nodes, recording.count)
     async with LiveCluster(folder, nodes, shards=shards) as live:
@@ -160,7 +163,7 @@ async def _type(
     """Let both authors type, and kill the document's leader meanwhile. Returns the text that each author sees at the end."""
     authors = [Author(number, recording) for number in range(AUTHORS)]
     total = Progress(spectator)
-    leader = await live.leader_of(SPACE, KEY)  # now: the authors may be through before a slow node has answered
+    leader = await live.leader_of(SPACE, KEY)  # look it up first: the authors may finish before a slow node responds
     began = time.monotonic()
     async with (
         clients[0].document(SPACE, KEY).edit_text(FIELD, on_change=authors[0].others) as first,
@@ -173,7 +176,7 @@ async def _type(
                 group.create_task(author.write(editor, total))
             if result.nodes >= 3:
                 group.create_task(_kill(live, leader, editors, total, result, spectator))
-        spectator.phase("until the document has everything")
+        spectator.phase("waiting for all edits to be acknowledged")
         await first.settled()
         await second.settled()
         index = max(first.position.index, second.position.index)
@@ -209,7 +212,7 @@ async def _kill(
 
 
 async def _compare(live: LiveCluster, texts: list[str], recording: ConcurrentRecording, result: ConcurrentResult) -> None:
-    """Compare the texts and records of all nodes, and count the characters."""
+    """Compare the texts and checkpoints of all nodes, and count the characters."""
     inspected = await live.converged(SPACE, KEY, result.messages + 1, CONVERGED_TIMEOUT_S)
     result.hashes_equal = len({answer.record_hash for answer in inspected.values()}) == 1
     for node in live.nodes:
@@ -221,4 +224,4 @@ async def _compare(live: LiveCluster, texts: list[str], recording: ConcurrentRec
     result.characters_match = Counter(texts[0]) == recording.characters_left
     result.as_recorded = texts[0] == recording.end
     if not result.texts_equal:
-        result.trouble.append(f"the texts have {', '.join(str(len(text)) for text in texts)} characters and are not one text")
+        result.trouble.append(f"the texts differ; their lengths are {', '.join(str(len(text)) for text in texts)}")

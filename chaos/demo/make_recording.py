@@ -1,9 +1,9 @@
-"""Makes recording.json.gz: a simulated person types a text, with typing errors and corrections. One seed, one recording.
+"""Generates recording.json.gz, in which a simulated person types a text with typos and corrections. The seed determines it.
 
     python -m chaos.demo.make_recording [--seed 7] [--transactions 3000] [--output FILE]
 
-The writer types character by character. Sometimes it hits a neighbouring key and corrects that a few characters later, changes
-a word further up, deletes its last words and types them again, or pastes.
+The writer types character by character. Occasionally it hits a neighbouring key and corrects the typo a few characters later,
+changes an earlier word, deletes and retypes its last words, or pastes.
 """
 
 from __future__ import annotations
@@ -70,16 +70,16 @@ NEIGHBOURS: Final = {
     "w": "qe",
     "y": "tu",
 }
-"""Keys beside each key."""
+"""The neighbours of each key on the keyboard."""
 SLIP: Final = 0.045
 REVISIT: Final = 0.012
 REWRITE: Final = 0.01
 PASTE: Final = 0.004
-"""Probabilities, for each step of the writer."""
+"""The probabilities of these actions in each step of the writer."""
 
 
 class Writer:
-    """Types a text, and keeps each transaction that leads to it."""
+    """A simulated person who types a text, and records every edit as a transaction."""
 
     def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
@@ -87,12 +87,12 @@ class Writer:
         self.transactions: list[list[Patch]] = []
 
     def edit(self, *patches: Patch) -> None:
-        """Make one transaction. Its patches apply one after the other."""
+        """Record one transaction. Its patches apply sequentially."""
         self.transactions.append(list(patches))
         self.text = apply_all(self.text, [list(patches)])
 
     def write(self, wanted: str) -> None:
-        """Type until the text is as wanted."""
+        """Type until the text equals `wanted`."""
         while self.text != wanted:
             done = len(self.text)
             assert wanted.startswith(self.text), "every correction leads back to the wanted text"
@@ -124,7 +124,7 @@ class Writer:
             self.edit((len(self.text) - 1, 1, ""))
 
     def _revisit(self) -> None:
-        """Change a word further up, in a transaction of two patches, and change it back with one replacement."""
+        """Change an earlier word in a transaction of two patches, and change it back with one replacement."""
         words = [at for at in range(1, len(self.text) - 20) if self.text[at - 1] == " " and self.text[at : at + 4].isalpha()]
         if not words:
             return
@@ -135,7 +135,7 @@ class Writer:
         self.edit((at, len(word) + 1, word))
 
     def _rewrite(self) -> None:
-        """Delete the last characters, at once or one by one. `write` types them again."""
+        """Delete the last characters, together or one by one. `write` types them again."""
         count = self._random.randrange(3, 14)
         if self._random.random() < 0.5:
             self.edit((len(self.text) - count, count, ""))

@@ -1,7 +1,8 @@
-"""Recordings of one author: the text at the start and at the end, and the transactions between them.
+"""Single-author recordings (editing traces): the initial text, the final text, and the transactions in between.
 
-A transaction is a list of patches (position, deleted, inserted). Positions count Unicode code points. All patches in order must
-turn the start into the end. Other files are refused, because the demo compares its result with the recorded end.
+A transaction is a list of patches (position, deleted, inserted). Positions count Unicode code points. Applying all patches in
+order must turn the initial text into the final text. A file that violates this is rejected, because the demo compares its
+result with the final text.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ BYTES_MAX: Final = 256 * 1024 * 1024
 
 
 class NotARecording(Exception):
-    """The file is not a recording, or its transactions do not lead to its end."""
+    """An error for a file that is not a valid editing trace, or whose transactions do not produce its final text."""
 
 
 Patch = tuple[int, int, str]
@@ -27,7 +28,7 @@ Patch = tuple[int, int, str]
 
 @dataclass(frozen=True, slots=True)
 class Recording:
-    """How a text was typed, transaction by transaction."""
+    """An editing trace of one author: the transactions that turn the text `start` into the text `end`."""
 
     name: str
     start: str
@@ -50,7 +51,7 @@ def apply_all(text: str, transactions: list[list[Patch]]) -> str:
     for number, patches in enumerate(transactions):
         for at, deleted, inserted in patches:
             if not 0 <= at <= at + deleted <= len(text):
-                raise NotARecording(f"transaction {number} edits {at}..{at + deleted} of a text of {len(text)}")
+                raise NotARecording(f"transaction {number} edits {at}..{at + deleted} of a text of length {len(text)}")
             text = text[:at] + inserted + text[at + deleted :]
     return text
 
@@ -67,14 +68,14 @@ def load(path: Path = DEFAULT) -> Recording:
     except (ValueError, KeyError, TypeError) as error:
         raise NotARecording(f"{path} is not a recording: {error!r}") from None
     if not isinstance(start, str) or not isinstance(end, str) or not transactions:
-        raise NotARecording(f"{path} is not a recording: it lacks a text or transactions")
+        raise NotARecording(f"{path} is not a recording: the text or the transactions are missing")
     if apply_all(start, transactions) != end:
-        raise NotARecording(f"{path} contradicts itself: its transactions do not lead to its end")
+        raise NotARecording(f"{path} is inconsistent: its transactions do not produce endContent")
     return Recording(path.name, start, end, transactions)
 
 
 def unpacked(path: Path) -> bytes:
-    """The bytes of a file, gzipped or not. Raises NotARecording, or OSError when the file cannot be read."""
+    """Read a file, decompressing it if it is gzipped. Raises NotARecording, or OSError if the file cannot be read."""
     raw = path.read_bytes()
     if raw[:2] != b"\x1f\x8b":
         return raw
@@ -89,7 +90,7 @@ def unpacked(path: Path) -> bytes:
 
 
 def patch_of(patch: list[Any]) -> Patch:
-    """A patch of a file. Raises TypeError or ValueError if it is none."""
+    """Validate a patch from a file. Raises TypeError or ValueError if it is malformed."""
     at, deleted, inserted = patch
     if not (isinstance(at, int) and isinstance(deleted, int) and isinstance(inserted, str)):
         raise TypeError(f"{patch!r} is not [position, deleted, inserted]")

@@ -1,11 +1,11 @@
-"""Runs the demo: a client types a recorded text into one document while leaders are killed. Then all nodes are killed at once.
+"""Runs the demo: a client types a recorded text into one document while leaders are killed. Then all nodes are killed together.
 
 Each transaction of the recording is one message. The client sends them in order over one session, with several hundred in
-flight. A second client watches the document from the start, and must never need the whole view again.
+flight. A second client watches the document from the start, and its view must never be reset.
 
-Leaders are killed twice: in the first third of the messages and in the last third. A kill can fall between append and fsync,
-fsync and acknowledgement, or acknowledgement and delta, so there is a random delay of up to several round trips after the
-message that triggers it. The seed decides the moments.
+The leader is killed twice, in the first and the last third of the messages. Each kill follows its trigger message after a
+random delay of up to several round trips, so it can fall between append and fsync, fsync and acknowledgement, or
+acknowledgement and delta. The seed determines the timing.
 """
 
 from __future__ import annotations
@@ -36,30 +36,30 @@ IN_FLIGHT_SHARE: Final = 10
 """At most a tenth of the recording is in flight, so that a third of it takes longer than one round trip."""
 WATCHER_TIMEOUT_S: Final = 60.0
 GAP_WINDOW_S: Final = 15.0
-"""A pause counts as the consequence of a kill if it begins within this time after it."""
+"""A pause is attributed to a kill if it begins within this time after the kill."""
 KILL_DELAY_MS_MAX: Final = 8.0
 RESTART_AFTER_MS: Final = (100.0, 600.0)
 PATIENT: Final = Settings(operation_timeout_ms=120_000)
 
 
 class Spectator(Protocol):
-    """Shows the progress of a demo."""
+    """The interface for reporting the progress of `moot demo` to the user."""
 
     def phase(self, text: str) -> None:
-        """A phase begins. text: describes it."""
+        """Report the start of a phase, described by `text`."""
 
     def acknowledged(self, count: int) -> None:
-        """`count` messages are acknowledged so far."""
+        """Report that `count` messages have been acknowledged so far."""
 
     def killed(self, node: str, message: int) -> None:
-        """A leader was killed after `message` messages."""
+        """Report that a leader was killed after `message` messages."""
 
     def repaired(self, node: str, unavailable_ms: float) -> None:
-        """The killed node is back. unavailable_ms: the longest pause without an acknowledgement."""
+        """Report that the killed node has rejoined. `unavailable_ms` is the longest gap between acknowledgements."""
 
 
 class Progress:
-    """Counts the messages or strokes that are done, for the spectator and for whoever kills a leader."""
+    """A counter of completed messages or edits. It updates the progress display and wakes the task that kills leaders."""
 
     def __init__(self, spectator: Spectator) -> None:
         self._spectator = spectator
@@ -67,13 +67,13 @@ class Progress:
         self.count = 0
 
     def add(self, more: int = 1) -> None:
-        """So many more are done."""
+        """Add `more` to the count."""
         self.count += more
         self._moved.set()
         self._spectator.acknowledged(self.count)
 
     async def reached(self, count: int) -> None:
-        """Wait until so many are done."""
+        """Wait until the count is at least `count`."""
         while self.count < count:
             self._moved.clear()
             await self._moved.wait()
@@ -81,11 +81,11 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class Kill:
-    """A planned kill: `delay_ms` after message number `message` is acknowledged. The node is started again after `down_ms`.
+    """A planned leader kill, `delay_ms` after message number `message` is acknowledged. The node restarts after `down_ms`.
 
-    hold_at: sending stops before this message until the node that was killed before is back, so that failures do not overlap.
-    before: sending stops before this message until the leader is dead, so that there are messages after the kill. A busy
-    machine can be late with the kill.
+    hold_at: sending pauses before this message until the previously killed node has rejoined, so that failures do not overlap.
+    before: sending pauses before this message until the leader is dead, so that messages follow the kill even if a busy machine
+    delays it.
     """
 
     message: int
@@ -96,14 +96,14 @@ class Kill:
 
 
 def plan_kills(messages: int, seed: int) -> list[Kill]:
-    """Two kills for a recording of this length; none if it is too short to have thirds."""
+    """Plan two kills for a recording of this length, or none if it is too short."""
     source = random.Random(seed)
     if messages < 9:
         return []
     kills = []
     for begin, end in ((0, messages // 3), (2 * messages // 3, messages)):
         third = end - begin
-        # Not at the edges: the pause is measured between acknowledgements before and after the kill.
+        # Avoid the edges, because measuring the pause requires acknowledgements before and after the kill.
         message = begin + 1 + third // 8 + source.randrange(max(1, third // 2))
         delay_ms = source.uniform(0, KILL_DELAY_MS_MAX)
         kills.append(Kill(message, delay_ms, source.uniform(*RESTART_AFTER_MS), begin, end - 1))
@@ -112,7 +112,11 @@ def plan_kills(messages: int, seed: int) -> list[Kill]:
 
 @dataclass(slots=True)
 class Victim:
-    """A leader that was killed. message: how many messages were acknowledged by then. at_s: monotonic time of the kill."""
+    """A leader that the demo killed.
+
+    message: the number of messages acknowledged before the kill.
+    at_s: the monotonic time of the kill.
+    """
 
     node_id: str
     message: int
@@ -122,7 +126,7 @@ class Victim:
 
 @dataclass(slots=True)
 class Result:
-    """The result of the demo. `to_dict` has the keys of --json."""
+    """The result of the single-author demo. `to_dict` returns the output of --json."""
 
     recording: str
     seed: int
@@ -192,7 +196,7 @@ async def run_demo(
     seed: int = 0,
     shards: int = SHARDS_DEFAULT,
 ) -> Result:
-    """Run the demo in an empty folder. Raises NotReached if the cluster does not recover, ClusterError if a client fails."""
+    """Run the demo in an empty directory. Raises NotReached if the cluster does not recover, ClusterError if a client fails."""
     spectator.phase(f"starting {nodes} nodes")
     result = Result(recording.name, seed, len(recording.transactions), nodes)
     payloads = [payload_of(patches) for patches in recording.transactions]
@@ -204,7 +208,7 @@ async def run_demo(
             await _write(live, client, payloads, kills, recording.end, result, spectator)
         spectator.phase("reading from every node")
         result.before_restart = await audit(live, SPACE, KEY, recording.end, payloads)
-        spectator.phase(f"killing all {nodes} nodes at once")
+        spectator.phase(f"killing all {nodes} nodes simultaneously")
         await live.kill_all()
         began = time.monotonic()
         live.start_all()
@@ -243,18 +247,19 @@ async def _write(
         spectator.phase("waiting for the watcher")
         await asyncio.wait_for(watcher, WATCHER_TIMEOUT_S)
     except TimeoutError:
-        # The result already says that the watcher's text does not match.
+        # `result.watcher_matches` is still False, which reports the failure.
         pass
     finally:
         watcher.cancel()
 
 
 class _Writer:
-    """Sends the messages in order, pipelined.
+    """The demo's writing client, which pipelines the messages in order.
 
-    acks_s: the time of each batch of answers. held_s: how long sending was stopped on purpose. in_order: whether each answer
-    had the position that its message must have.
-    released: set when the killed node is back; sending may continue past the next `hold_at`.
+    acks_s: the arrival time of each batch of responses.
+    held_s: the total time for which sending was deliberately paused.
+    in_order: whether every response had the expected position.
+    released: set when the killed node has rejoined; sending may continue past the next `hold_at`.
     killed: set when the leader is dead; sending may continue past `before`.
     """
 
@@ -271,7 +276,7 @@ class _Writer:
         self.in_order = True
 
     async def run(self, kills: list[Kill]) -> None:
-        """Send all messages and wait for all answers. Raises ClusterError if a message fails."""
+        """Send all messages and wait for all responses. Raises ClusterError if a message fails."""
         pending: deque[PendingAnswer] = deque()
         holds = [kill.hold_at for kill in kills[1:]]
         deaths = [kill.before for kill in kills]
@@ -339,7 +344,7 @@ async def _kill(live: LiveCluster, kills: list[Kill], writer: _Writer, result: R
 
 
 async def _watch(live: LiveCluster, index: int, watching: asyncio.Event, end: str, result: Result) -> None:
-    """Watch the document up to an index, through another gateway than the writer."""
+    """Watch the document up to an index, through a different gateway from the writer's."""
     async with live.client(*reversed(live.nodes), principal="reader@demo", settings=PATIENT) as client:
         first = True
         async with client.watch(SPACE, KEY) as watch:

@@ -1,17 +1,17 @@
 """Tests with clusters of real processes on this machine.
 
 processes.py       starts, kills and inspects the nodes of a cluster
-tasks.py           runs tasks beside a block, or until the first one ends
-users.py           clients and their tasks, for the three loads: load.py, audience.py and full_disks.py
-load.py            clients that write without pause, and a check that no write was lost
-days.py            the stories of `chaos.sim.days` with real nodes: `moot chaos days --live`
-soak.py            these stories for minutes or hours beside many viewers: `--minutes`
-audience.py        the slow load of a soak
-full_disks.py      clients of a cluster whose disks are filled and emptied: `moot chaos disks`
-small_disks.py     these disks, and the program that fills them
-drill/             disasters and their repair: `moot chaos drill`
-viewers.py         the process with its viewers, each with a session of its own
-tally.py           the document type that they use
-pauses.py          which fault explains why somebody had to wait
-usage.py           whether nodes use more and more memory or open files
+tasks.py           structured concurrency helpers for asyncio tasks
+users.py           the base class of the workloads in load.py, audience.py and full_disks.py
+load.py            a continuous write workload, and a check that no write was lost
+days.py            the scenarios of `chaos.sim.days` on real nodes: `moot chaos days --live`
+soak.py            a soak test that repeats those scenarios with many viewers: `--minutes`
+audience.py        the workload of the soak test
+full_disks.py      a test that repeatedly fills and empties the nodes' disks: `moot chaos disks`
+small_disks.py     the small tmpfs disks for that test
+drill/             disaster recovery drills: `moot chaos drill`
+viewers.py         a subprocess that runs many viewers, each with its own session
+tally.py           the document type for the soak and disk tests
+pauses.py          attributes client-visible pauses to faults
+usage.py           detects memory and file descriptor leaks in nodes
 """

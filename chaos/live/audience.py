@@ -1,6 +1,7 @@
-"""A slow load beside many viewers, for a soak. Everyone notes each wait of more than PAUSE_S.
+"""The workload of a soak test: a few slow writers and many viewers. Every client records each wait longer than PAUSE_S.
 
-Writers send at a fixed pace, whether they are answered or not. So a write that has to wait is seen even if it is the only one.
+The writers are open-loop: they send at a fixed rate without waiting for responses. A delayed write is therefore detected even
+if it is the only one.
 """
 
 from __future__ import annotations
@@ -22,13 +23,17 @@ from cluster.session.client_events import Settings
 
 TALLY: Final = Path(tally.__file__)
 WRITERS: Final = {KEY: 5.0, "steady": 0.4, "calm": 0.4}
-"""The documents, each with one writer, and the seconds between two of its messages. All viewers watch the first."""
+"""The key of each document, and the seconds between the messages of its writer. All viewers watch the first."""
 PATIENT: Final = Settings(operation_timeout_ms=60_000)
 LOOK_S: Final = 0.5
 
 
 class Writer:
-    """Sends 1, 2, 3 and so on to one document. sent: the last number. answered: the last that was acknowledged."""
+    """An open-loop client that sends the numbers 1, 2, 3 and so on to one document at a fixed rate.
+
+    sent: the last number sent.
+    answered: the last number acknowledged.
+    """
 
     def __init__(self, client: Client, key: str, pace_s: float, pauses: list[Pause]) -> None:
         self._client = client
@@ -42,7 +47,7 @@ class Writer:
         self.stopping = False
 
     async def run(self) -> None:
-        """Write until `stopping`, and return when everything is answered. Raises ClusterError."""
+        """Write until `stopping` is set, and return when all writes are acknowledged. Raises ClusterError."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._send())
             group.create_task(self._read())
@@ -73,7 +78,10 @@ class Writer:
 
 
 class Audience(Users):
-    """Writers and viewers that run inside `async with Audience(live, viewers) as audience`. writers: see WRITERS."""
+    """The writers and viewers of a soak test, which run for the duration of an `async with` block.
+
+    See WRITERS for `writers`.
+    """
 
     def __init__(self, live: LiveCluster, viewers: int, writers: Mapping[str, float] = WRITERS) -> None:
         super().__init__(live)
@@ -99,7 +107,7 @@ class Audience(Users):
         return self._pauses + self.crowd.pauses
 
     async def look(self) -> int:
-        """The last number of the stage that every viewer was shown. Raises NotReached if an error has reached a client."""
+        """Return the highest number that every viewer has seen. Raises NotReached if a client has received an error."""
         for task in self._tasks:
             error = task.done() and task.exception()
             if error:
@@ -107,7 +115,7 @@ class Audience(Users):
         return await self.crowd.ask([node.address for node in self._live.running()])
 
     async def flows(self) -> None:
-        """Wait until every writer was answered and every viewer was shown something new. Raises NotReached."""
+        """Wait until every writer has a new acknowledgement and every viewer has seen a new number. Raises NotReached."""
         wanted = {writer.key: writer.sent + 1 for writer in self._writers}
 
         async def probe() -> bool:
@@ -118,9 +126,9 @@ class Audience(Users):
         await until(probe, "every writer is answered and every viewer is up to date", WITHIN_S)
 
     async def verify(self) -> int:
-        """Stop writing. Then every document must have each number once and in order, and every viewer must have seen the last.
+        """Stop writing. Verify that every document received each number once and in order, and that every viewer saw the last.
 
-        Returns how many were acknowledged. Raises NotReached or ClusterError.
+        Returns the number of acknowledged writes. Raises NotReached or ClusterError.
         """
         for writer in self._writers:
             writer.stopping = True

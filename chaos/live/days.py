@@ -1,6 +1,6 @@
-"""Runs the stories of `chaos.sim.days` with real nodes. Unlike the simulator, this includes sockets, disks and the kernel.
+"""Runs the operational scenarios of `chaos.sim.days` on real nodes, which also exercises sockets, disks and the kernel.
 
-Clients write all the time. At the end, each acknowledged write must be in its ledger once and in order.
+Clients write continuously. At the end, each acknowledged write must appear in its ledger exactly once and in order.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ SETTINGS: dict[str, str | int] = {
     "placement_warm_up_ms": 2_000,
     "placement_balance_after_ms": 3_000,
 }
-"""Shorter than the defaults, which would make a story take minutes."""
+"""Shorter than the defaults, with which a scenario would take minutes."""
 WITHIN_S = 120.0
 
 
@@ -54,10 +54,10 @@ async def settled(live: LiveCluster) -> None:
 
 
 class Flowing(Protocol):
-    """Clients that use the cluster during a story."""
+    """A workload that runs during a scenario and can wait for its clients to make progress."""
 
     async def flows(self) -> None:
-        """Wait until all of them are served."""
+        """Wait until every client has made progress."""
 
 
 async def _grow(live: LiveCluster, load: Flowing, nodes: list[LocalNode]) -> None:
@@ -98,13 +98,13 @@ RUN: dict[Story, Callable[[LiveCluster, Flowing, list[LocalNode]], Awaitable[Non
     Story.ZONE: _lose_zone,
     Story.ROLL: _roll,
 }
-"""What each story does to some nodes of a cluster."""
+"""The function that runs each scenario on some of a cluster's nodes."""
 
 
 async def run_story(story: Story, folder: Path) -> Availability:
-    """Run a story in a new cluster below `folder`. Returns how available it was for writes.
+    """Run a scenario in a new cluster under `folder`. Returns the write availability.
 
-    Raises NotReached if a write was lost, duplicated or reordered, or if the cluster did not get to an expected state in time.
+    Raises NotReached if a write was lost, duplicated or reordered, or if the cluster did not reach an expected state in time.
     """
     zones = [ZONES[place % len(ZONES)] for place in range(NODES_AT_START[story])]
     live = LiveCluster(folder, NODES_AT_START[story], shards=SHARDS, settings=SETTINGS, zones=zones)
@@ -121,7 +121,7 @@ async def run_story(story: Story, folder: Path) -> Availability:
 
 
 def run_stories(stories: list[Story], on_story: Callable[[], None]) -> list[dict[str, Any]]:
-    """Run each story once. Returns rows in the format of `chaos.sim.days_batch`. on_story: called after each story."""
+    """Run each scenario once, calling `on_story` after each. Returns rows in the format of `chaos.sim.days_batch`."""
     rows = []
     for story in stories:
         found, failures = [], []

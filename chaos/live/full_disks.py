@@ -1,7 +1,8 @@
-"""Runs a cluster whose small disks are filled, emptied and filled again: `moot chaos disks`.
+"""A test that repeatedly fills and empties the small disks of a cluster: `moot chaos disks`.
 
-Its own writers fill them, and another program, one disk after the other and all at once. Reads may pause only for so long as an
-election or a recovery takes, nothing that was acknowledged may be lost, and nobody restarts a node.
+The disks are filled first by the cluster's own writes, and then by a simulated external program, on one node and on all nodes.
+Reads may pause only for the length of an election or a storage recovery, no acknowledged write may be lost, and no node is
+restarted externally.
 """
 
 from __future__ import annotations
@@ -37,13 +38,13 @@ WRITERS: Final = 3
 IN_FLIGHT: Final = 64
 PADDING_BYTES: Final = 4096
 MESSAGES: Final = 1000
-"""After so many messages a writer goes on with another document, and the operator may erase the old one."""
+"""The number of messages after which a writer moves to a new document, so that the operator can erase the old one."""
 PROBE_S: Final = 0.1
 HASTY_MS: Final = 1_000
-"""A gateway tries for so long. After that it says why a write is refused."""
+"""The call timeout of the probe. When it expires, the gateway returns the reason for rejecting the write."""
 READ_S: Final = 0.05
 READ_PAUSE_S_MAX: Final = 5.0
-"""Reads stand still while a leader is elected, or while the engine of one recovers. On a busy machine that takes seconds."""
+"""The longest allowed read pause. Reads stall during an election or a storage recovery, for seconds on a busy machine."""
 FULL_S: Final = 8.0
 WITHIN_S: Final = 60.0
 PATIENT: Final = Settings(operation_timeout_ms=300_000)
@@ -52,11 +53,14 @@ BOOT: Final = re.compile(r"serves on \S+ \(boot (\d+)\)")
 
 @dataclass(slots=True)
 class Report:
-    """What a run has seen.
+    """The result of a full-disk test.
 
-    acknowledged: messages of the writers. refused, taken: single writes, PROBE_S apart. lost: what is wrong with documents.
-    read_pause_s: the longest time without an answer to a read, for each document that is read. writes_after_s: how long after
-    there was room the first write was taken. begun_again: how often a node has begun again by itself.
+    acknowledged: the number of the writers' acknowledged messages.
+    taken, refused: the numbers of accepted and rejected probe writes, which are sent PROBE_S apart.
+    lost: a description of each document that failed verification.
+    read_pause_s: the longest gap between successful reads, per document.
+    writes_after_s: the delays from freeing disk space to the first accepted write.
+    begun_again: the number of automatic restarts, per node.
     """
 
     seconds: float = 0.0
@@ -72,11 +76,11 @@ class Report:
 
     @property
     def passed(self) -> bool:
-        """Whether everything held."""
+        """Whether all checks passed."""
         return not self.failure and not self.lost and all(each <= READ_PAUSE_S_MAX for each in self.read_pause_s.values())
 
     def row(self) -> dict[str, Any]:
-        """The report as one value with stable keys."""
+        """Return the report as a dictionary with stable keys."""
         return {
             "passed": self.passed,
             "failure": self.failure,
@@ -95,7 +99,7 @@ class Report:
 
 
 class Clients(Users):
-    """Everybody who uses the cluster, inside `async with Clients(live, report) as clients`."""
+    """The workload of a full-disk test: writers, readers, a write probe and an operator. Use it with `async with`."""
 
     def __init__(self, live: LiveCluster, report: Report) -> None:
         super().__init__(live)
@@ -103,9 +107,9 @@ class Clients(Users):
         self._writers: list[asyncio.Task[None]] = []
         self._padding = random.Random(1).randbytes(PADDING_BYTES // 2).hex()
         self._written: list[tuple[str, str]] = []
-        """Documents that nobody writes to any more, each with its writer."""
+        """The finished documents, each with its writer."""
         self._taken_s = 0.0
-        """When a single write was taken at last."""
+        """The time at which a probe write was last accepted."""
         self.writing = asyncio.Event()
         self.stopping = False
 
@@ -122,7 +126,7 @@ class Clients(Users):
         self._writers.append(self._start(self._probe(prober)))
 
     async def _write(self, client: Client, name: str) -> None:
-        """Write as fast as the cluster takes it, while `writing` is set."""
+        """Write as fast as possible while `writing` is set."""
         document = 0
         while not self.stopping:
             key = f"{name}-{document}"
@@ -145,14 +149,14 @@ class Clients(Users):
         self._report.acknowledged += 1
 
     async def _probe(self, client: Client) -> None:
-        """Write alone and without patience, to see whether writes are refused."""
+        """Send single writes with a short timeout, to detect whether writes are rejected."""
         number = 1
         while not self.stopping:
             request = wire.SendRequest(
                 document=wire.Document(space=SPACE, key="probe"),
                 channel="count",
                 payload=b'{"number":%d}' % number,
-                idempotency_key=b"%d" % number,  # a late copy must not count twice
+                idempotency_key=b"%d" % number,  # a delayed duplicate must not be counted twice
             )
             try:
                 await client.call(DOCUMENTS_SERVICE, "Send", request, wire.SendResponse)
@@ -176,7 +180,7 @@ class Clients(Users):
             await asyncio.sleep(READ_S)
 
     async def taken(self, what: str) -> None:
-        """Wait until a write is taken, and note how long that took."""
+        """Wait until a probe write is accepted, and record the delay."""
         began_s = time.monotonic()
 
         async def is_taken() -> bool:
@@ -187,7 +191,7 @@ class Clients(Users):
         self._report.writes_after_s.setdefault(what, []).append(self._taken_s - began_s)
 
     async def refused(self) -> None:
-        """Wait until writes are refused."""
+        """Wait until writes are rejected."""
         refused = self._report.refused
 
         async def is_refused() -> bool:
@@ -197,7 +201,7 @@ class Clients(Users):
         await until(is_refused, "the disks are so full that writes are refused", WITHIN_S)
 
     async def erase(self) -> None:
-        """Check the documents that nobody writes to any more, and erase them."""
+        """Verify and erase the finished documents."""
         written, self._written = self._written, []
         for key, writer in written:
             await self._check(key, writer, MESSAGES)
@@ -209,7 +213,7 @@ class Clients(Users):
             self._report.lost.append(f"{key} shows {view} after {least} acknowledged messages")
 
     async def finish(self) -> None:
-        """Stop writing, and check what is left."""
+        """Stop writing and verify the remaining documents."""
         self.stopping = True
         self.writing.set()
         await asyncio.wait_for(asyncio.gather(*self._writers), WITHIN_S)
@@ -219,7 +223,7 @@ class Clients(Users):
 
 
 async def _story(clients: Clients, disks: list[SmallDisk], until_s: float) -> None:
-    """Fill the disks in all ways, again and again."""
+    """Fill and empty the disks in each way, repeating until `until_s`."""
     for turn in range(10_000):
         for disk in disks:
             disk.leave(disk.size_bytes // 2)
@@ -246,7 +250,7 @@ async def _story(clients: Clients, disks: list[SmallDisk], until_s: float) -> No
 
 
 def _begun_again(live: LiveCluster) -> dict[str, int]:
-    """How often each node has begun again, by its log."""
+    """Count each node's automatic restarts in its log."""
     return {
         node.node_id: max((int(boot) for boot in BOOT.findall(live.local.log_path(node).read_text())), default=1) - 1
         for node in live.nodes
@@ -254,7 +258,7 @@ def _begun_again(live: LiveCluster) -> dict[str, int]:
 
 
 async def fill_disks(folder: Path, size_bytes: int, seconds: float, on_second: Callable[[], None]) -> Report:
-    """Run for about so long, in a new cluster below `folder`. Raises CommandFailed if this user may not mount disks."""
+    """Run for about `seconds` in a new cluster under `folder`. Raises CommandFailed if this user may not mount disks."""
     report = Report()
     live = LiveCluster(folder, shards=SHARDS, settings={"disk_free_bytes_min": size_bytes // 3})
     began_s = time.monotonic()
@@ -278,6 +282,6 @@ async def fill_disks(folder: Path, size_bytes: int, seconds: float, on_second: C
 
 
 def run_disks(size_bytes: int, seconds: float, on_second: Callable[[], None]) -> dict[str, Any]:
-    """`fill_disks` in a temporary folder. Returns the row of its report."""
+    """Run `fill_disks` in a temporary directory. Returns its report as a dictionary."""
     with tempfile.TemporaryDirectory(prefix="moot-disks-") as folder:
         return asyncio.run(fill_disks(Path(folder) / "cluster", size_bytes, seconds, on_second)).row()

@@ -1,8 +1,8 @@
-"""Clients that write without pause while a test does something to the cluster, and a check of their writes afterwards.
+"""A continuous write workload that runs while a test disrupts the cluster, and verifies its writes afterwards.
 
-Each writer appends its own numbers, in order and pipelined, to ledgers (the simulator's document type). So a ledger shows which
-writes were lost, duplicated or reordered. An error that reaches a client is a failure too, because the cluster must survive all
-faults of these tests.
+Each writer appends its own sequence of numbers, pipelined, to ledgers (the simulator's document type). A ledger therefore shows
+which writes were lost, duplicated or reordered. Any error that reaches a client also fails the test, because the cluster must
+tolerate every fault that these tests inject.
 """
 
 from __future__ import annotations
@@ -23,18 +23,20 @@ from cluster.session.client_events import Settings
 SPACE: Final = "ledger"
 LEDGER: Final = Path(ledger.__file__)
 WRITER_STEP: Final = 1_000_000
-"""The numbers of each writer start at a multiple of this. No run appends so many."""
+"""The numbers of each writer start at a multiple of this, which exceeds the number of writes in any run."""
 PATIENT: Final = Settings(operation_timeout_ms=60_000)
 PACE_S: Final = 0.08
-"""Pause between the rounds of a writer. Together the writers send some hundred messages a second, which leaves processor time
-for what the test does to the cluster."""
+"""The pause between a writer's rounds. It limits the workload to a few hundred messages per second, which leaves CPU time for
+the test itself.
+"""
 
 
 class Load(Users):
-    """Writers that run inside `async with Load(live, keys) as load`. Entering creates the ledgers.
+    """A write workload that runs for the duration of an `async with` block. Entering creates the ledger documents.
 
-    keys: the ledgers; every client writes to each of them. clients: how many; each connects to another node first. in_flight:
-    writes in flight from one client to one ledger.
+    keys: the keys of the ledgers. Every client writes to all of them.
+    clients: the number of clients. Each prefers a different node.
+    in_flight: the number of concurrent writes from one client to one ledger.
     """
 
     def __init__(self, live: LiveCluster, keys: list[str], *, clients: int = 3, in_flight: int = 2) -> None:
@@ -46,7 +48,7 @@ class Load(Users):
         self._writers: list[asyncio.Task[None]] = []
         self.acknowledged: dict[tuple[int, str], int] = {}
         self._awaited: dict[tuple[int, str], int] = {}
-        """The number of acknowledgements that `flows` waits for. A writer that has fewer makes no pauses."""
+        """The acknowledgement counts that `flows` is waiting for. A writer below its count skips its pauses."""
         self._longest_ms = dict.fromkeys(keys, 0.0)
         self._answered_at = dict.fromkeys(keys, time.monotonic())
         self._views: dict[str, Any] = {}
@@ -103,7 +105,7 @@ class Load(Users):
 
     @property
     def availability(self) -> Availability:
-        """The availability for writes since the writers started, of all ledgers together."""
+        """The write availability since the writers started, across all ledgers."""
         return availability(self._acknowledged_ms, self._began_ms, time.monotonic() * 1000)
 
     async def flows(self, more: int = 20, timeout_s: float = WITHIN_S) -> None:
@@ -117,7 +119,7 @@ class Load(Users):
         await until(probe, "every writer is answered", timeout_s)
 
     async def settle(self) -> None:
-        """Stop writing, and wait for all answers. Raises the error of a writer."""
+        """Stop writing and wait for all responses. Raises a writer's error, if any."""
         self._stopping = True
         await asyncio.gather(*self._writers)
 

@@ -1,4 +1,4 @@
-"""Finds out which fault explains a pause. All times are seconds of one monotonic clock."""
+"""Attributes the pauses that clients observe to injected faults. All times are in seconds on one monotonic clock."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 PAUSE_S: Final = 1.0
-"""A shorter wait is no pause: an election may take so long."""
+"""The threshold for a pause. Shorter waits are ignored, because an election can take this long."""
 AFTERMATH_S: Final = 5.0
-"""A pause that begins later than this after the end of a fault has another cause."""
+"""A pause that begins more than this long after a fault has ended is not attributed to that fault."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Something that was done to a node. ended_s: when it was undone; for a crash, which is over at once, the same time."""
+    """A fault that was injected into a node. For an instantaneous fault such as a crash, it ends as soon as it begins."""
 
     what: str
     began_s: float
@@ -23,7 +23,11 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """who: who waited, writers or viewers. count: how many waits that overlap."""
+    """An interval in which clients waited unusually long for the cluster.
+
+    who: "writers" or "viewers".
+    count: the number of overlapping waits that were merged into it.
+    """
 
     who: str
     began_s: float
@@ -32,12 +36,12 @@ class Pause:
 
     @property
     def lasted_s(self) -> float:
-        """How long it took from the first wait to the end of the last."""
+        """The time from the start of the first wait to the end of the last."""
         return self.ended_s - self.began_s
 
 
 def merged(pauses: Iterable[Pause]) -> list[Pause]:
-    """Join the waits of the same name that overlap. The result is in the order of time."""
+    """Merge overlapping pauses with the same `who`. The result is in time order."""
     found: list[Pause] = []
     newest: dict[str, int] = {}
     for pause in sorted(pauses, key=lambda each: each.began_s):
@@ -52,9 +56,9 @@ def merged(pauses: Iterable[Pause]) -> list[Pause]:
 
 
 def explanation(pause: Pause, faults: Sequence[Fault], stalls: Sequence[Fault] = ()) -> str:
-    """The last fault that can have caused the pause. Empty if none can.
+    """Return the latest fault that could have caused the pause, or an empty string.
 
-    stalls: when the process that measured the pause stood still itself. They explain a pause that is short without them.
+    stalls: the intervals in which the measuring process itself was stalled. They explain a pause if the rest of it is short.
     """
     causes = [fault for fault in faults if fault.began_s < pause.ended_s and pause.began_s < fault.ended_s + AFTERMATH_S]
     if causes:

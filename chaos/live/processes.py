@@ -1,6 +1,6 @@
-"""A cluster of real processes that runs for the length of an `async with` block.
+"""A cluster of real processes that runs for the duration of an `async with` block.
 
-To wait for something, poll it with `until`, which has a time limit. Its error has the last answer.
+To wait for a condition, poll it with `until`, which has a timeout and includes the last result in its error.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from cluster.v1 import admin_pb2
 
 HEALTHY_TIMEOUT_S: Final = 60.0
 WITHIN_S: Final = 60.0
-"""Default time limit for waiting. It is long, so that tests do not fail only because the machine is busy."""
+"""The default timeout for waits. It is generous, so that tests do not fail merely because the machine is busy."""
 ASK_TIMEOUT_S: Final = 15.0
-"""For one call. On a busy machine a node may stand still for seconds."""
+"""The timeout for one call. On a busy machine, a node can stall for seconds."""
 PROBE_INTERVAL_S: Final = 0.03
 PROBE_INTERVAL_S_MAX: Final = 0.3
 PRINCIPAL: Final = "tester@chaos"
@@ -42,14 +42,14 @@ T = TypeVar("T")
 
 
 class NotReached(Exception):
-    """A condition did not become true in time. The message has the condition and the last answer."""
+    """A timeout while waiting for a condition in a live cluster. The message names the condition and the last result."""
 
 
 async def until(probe: Callable[[], Awaitable[T]], what: str, timeout_s: float = WITHIN_S, *, exact: bool = False) -> T:
-    """Call `probe` until its answer is true, and return the answer. A ClusterError counts as false. Raises NotReached.
+    """Call `probe` until it returns a true value, and return that value. A ClusterError counts as false. Raises NotReached.
 
-    exact: always ask as often, to measure how long it takes. Otherwise it asks less often the longer it waits, because answers
-    cost the nodes processor time.
+    exact: poll at a constant rate, to measure a duration. By default the polling backs off, because it costs the nodes CPU
+    time.
     """
     began = time.monotonic()
     deadline = began + timeout_s
@@ -63,7 +63,7 @@ async def until(probe: Callable[[], Awaitable[T]], what: str, timeout_s: float =
         except ClusterError as error:
             last = f"{type(error).__name__}: {error.message}"
         if time.monotonic() >= deadline:
-            raise NotReached(f"{what}: not within {timeout_s:.0f} s; at last: {last!r}")
+            raise NotReached(f"{what}: timed out after {timeout_s:.0f} s; last result: {last!r}")
         waited_s = 0.0 if exact else time.monotonic() - began
         await asyncio.sleep(min(max(PROBE_INTERVAL_S, waited_s / 10), PROBE_INTERVAL_S_MAX))
 
@@ -71,9 +71,9 @@ async def until(probe: Callable[[], Awaitable[T]], what: str, timeout_s: float =
 async def until_healthy(
     places: Sequence[Place], timeout_s: float = HEALTHY_TIMEOUT_S, look: Callable[[], None] = lambda: None
 ) -> None:
-    """Wait until every node answers, sees all others alive, and knows a leader of every shard. look: called before each try.
+    """Wait until every node responds, considers all others alive, and knows a leader for every shard.
 
-    Raises NotReached with what is wrong, and what `look` raises.
+    `look` is called before each attempt, and its exceptions propagate. Raises NotReached with the last problem.
     """
     trouble = ""
 
@@ -90,13 +90,13 @@ async def until_healthy(
 
 
 def turned(places: Sequence[T], first: int) -> list[T]:
-    """The same nodes or addresses, from another one on."""
+    """Rotate a list of nodes or addresses so that it starts at index `first`."""
     at = first % len(places)
     return [*places[at:], *places[:at]]
 
 
 def patient_client(addresses: Sequence[str], proof: Mapping[str, Any], settings: Settings | None = None) -> connect:
-    """A client that begins at the first address. Its time limits are long, because tests cause failovers."""
+    """Return a client that tries the addresses in order. Its timeouts are long, because tests cause failovers."""
     return connect(*addresses, **proof, settings=settings, open_timeout_ms=20_000, call_timeout_ms=30_000, in_order=True)
 
 
@@ -105,7 +105,7 @@ async def deploy_to(
 ) -> None:
     """Deploy code, and wait until these nodes know the space. Raises ClusterError and NotReached.
 
-    drop_fields: even if documents lose values.
+    drop_fields: deploy even if the new code drops fields of existing documents.
     """
     async with operator as client:
         await client.admin("DeploySpace", space=space, bundle=bundle, drop_fields=drop_fields)
@@ -118,11 +118,13 @@ async def deploy_to(
 
 
 class LiveCluster:
-    """A cluster with its data below a folder. Entering starts it and waits until it is healthy; leaving kills it.
+    """A local cluster of real processes for tests. Entering starts it and waits until it is healthy; leaving kills it.
 
-    settings: values of moot.toml for all nodes. http: whether the nodes serve HTTP. zones: the zone of each node. secure:
-    whether nodes and users prove who they are; then clients act as a node.
-    faults: what was done to its processes by `kill`, `stop` and `freeze`.
+    settings: the moot.toml values for all nodes.
+    http: whether the nodes serve HTTP.
+    zones: the zone of each node.
+    secure: whether to create a secure cluster, in which case clients use a node's credentials.
+    faults: the faults injected by `kill`, `stop` and `freeze`.
     """
 
     def __init__(
@@ -158,7 +160,7 @@ class LiveCluster:
 
     @property
     def nodes(self) -> list[LocalNode]:
-        """All nodes, whether they run or not."""
+        """All nodes, including stopped ones."""
         return self.local.nodes
 
     @property
@@ -175,11 +177,11 @@ class LiveCluster:
         """The process of a node. Raises CommandFailed if it is not running."""
         process = self.local.process(node)
         if process is None:
-            raise CommandFailed(exited(self.local) or f"{node.node_id} does not run")
+            raise CommandFailed(exited(self.local) or f"{node.node_id} is not running")
         return process
 
     def running(self) -> list[LocalNode]:
-        """The nodes whose process runs."""
+        """Return the nodes that are running."""
         return [node for node in self.nodes if self.local.state(node) == "running"]
 
     def start_all(self) -> None:
@@ -189,7 +191,9 @@ class LiveCluster:
             self.local.start(node)
 
     async def add(self) -> LocalNode:
-        """Add a node, and wait until it serves and all running nodes count on it. One that has not met it holds it dead."""
+        """Add a node. Waits until it serves and all running nodes list it as active and alive, since an unseen node counts as
+        dead.
+        """
         node = self.local.add()
         self.local.start(node)
         await until(lambda: self.ask(node, "GetStatus"), f"{node.node_id} serves")
@@ -203,11 +207,11 @@ class LiveCluster:
         return node
 
     def place(self, node: LocalNode) -> Place:
-        """Where calls to this node go."""
+        """Return the address and credentials for calls to this node."""
         return self._way.at(node.address)
 
     async def ask(self, node: LocalNode, method: str, *, timeout_s: float = ASK_TIMEOUT_S, **fields: Any) -> Any:
-        """An admin call to exactly this node, see `ask_one`."""
+        """Make an admin call to this specific node; see `ask_one`."""
         return await ask_one(self.place(node), method, timeout_s=timeout_s, **fields)
 
     async def kill(self, node: LocalNode) -> None:
@@ -216,7 +220,7 @@ class LiveCluster:
             await asyncio.to_thread(self.local.kill, node)
 
     async def stop(self, node: LocalNode) -> None:
-        """Tell a node to stop, and wait until its process has ended."""
+        """Stop a node gracefully, and wait until its process has ended."""
         with self._fault(f"{node.node_id} stopped"):
             await asyncio.to_thread(self.local.stop, node)
 
@@ -236,11 +240,11 @@ class LiveCluster:
             self.faults.append(Fault(what, began_s, time.monotonic()))
 
     async def kill_all(self) -> None:
-        """Send SIGKILL to all nodes at once, and wait until their processes have ended."""
+        """Send SIGKILL to all nodes simultaneously, and wait until their processes have ended."""
         await asyncio.to_thread(self.local.kill_all)
 
     async def healthy(self, timeout_s: float = HEALTHY_TIMEOUT_S) -> None:
-        """Wait until every node answers, sees all others alive, and knows a leader of every shard.
+        """Wait until every node responds, considers all others alive, and knows a leader for every shard.
 
         Raises NotReached, or CommandFailed if a node has exited.
         """
@@ -265,16 +269,16 @@ class LiveCluster:
         return patient_client(addresses, proof, settings)
 
     async def deploy(self, name: str, path: Path, format: int = FORMAT) -> None:
-        """Deploy a document type, and wait until every running node knows it. format: that of the bundle."""
+        """Deploy a document type in the given bundle format, and wait until every running node knows it."""
         await self.deploy_bundle(name, replace(from_path(path), format=format).encode())
 
     async def deploy_bundle(self, name: str, bundle: bytes) -> None:
-        """The same for an encoded bundle."""
+        """Like `deploy`, for an encoded bundle."""
         places = [self.place(node) for node in self.running()]
         await deploy_to(places, self.client(*self.running()), name, bundle, drop_fields=True)
 
     async def leader_of(self, space: str, key: str, timeout_s: float = WITHIN_S) -> LocalNode:
-        """Wait for a running node that says that it leads the document's shard. Raises NotReached."""
+        """Wait for a running node that reports itself as the leader of the document's shard. Raises NotReached."""
 
         async def probe() -> LocalNode | None:
             for node in self.running():
@@ -288,7 +292,7 @@ class LiveCluster:
         return found
 
     async def transfer(self, shard: int, to: str) -> None:
-        """Let a node lead a shard. Raises NotReached."""
+        """Transfer the leadership of a shard to a node. Raises NotReached."""
 
         async def probe() -> bool:
             return bool((await self.ask(self.nodes[0], "TransferLeader", shard_id=shard, to_node=to)).done)
@@ -296,20 +300,20 @@ class LiveCluster:
         await until(probe, f"{to} leads shard {shard}")
 
     async def inspect(self, node: LocalNode, space: str, key: str) -> Any:
-        """The document's record as the replica on this node has it."""
+        """Inspect the document's checkpoint on this node's replica."""
         return await self.ask(node, "InspectDocument", document={"space": space, "key": key})
 
     async def holders(self, space: str, key: str) -> list[LocalNode]:
-        """The nodes that hold a document, by the shard map of a running node."""
+        """Return the nodes that have a replica of a document, according to a running node's shard map."""
 
         async def probe() -> list[LocalNode]:
             answer = await self.ask(self.running()[0], "Where", document={"space": space, "key": key})
             return [self.local.find(replica.node_id) for replica in answer.shard.replicas]
 
-        return await until(probe, f"who holds {space}/{key}")
+        return await until(probe, f"the replicas of {space}/{key} are known")
 
     async def converged(self, space: str, key: str, index: int, timeout_s: float = WITHIN_S) -> dict[str, Any]:
-        """Wait until all replicas are at the same position, at this index or later. Returns what `inspect` says, by node id."""
+        """Wait until all replicas are at the same position, at or after `index`. Returns the `inspect` results by node ID."""
 
         async def probe() -> dict[str, Any]:
             holders = await self.holders(space, key)

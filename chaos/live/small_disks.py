@@ -1,4 +1,4 @@
-"""Disks of a few megabytes in memory, one for each node, and another program that fills and empties them."""
+"""Small in-memory disks, one per node, and a simulated external program that fills and empties them."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from cluster.command_errors import CommandFailed, Exit
 CHUNK: Final = bytes(64 * 1024)
 SMALLEST: Final = 4096
 GREED_S: Final = 0.05
-"""So often the other program takes what has become free."""
+"""The interval at which the external program claims freed space."""
 
 
 class SmallDisk:
-    """One disk. While `taken` is true, the other program wants all of it."""
+    """A small tmpfs disk that a test can fill with a ballast file. While `taken` is true, `stay_greedy` keeps it full."""
 
     def __init__(self, path: Path, size_bytes: int) -> None:
         self.path = path
@@ -30,12 +30,12 @@ class SmallDisk:
 
     @property
     def free_bytes(self) -> int:
-        """What anybody can still write."""
+        """The free space available to unprivileged users."""
         stat = os.statvfs(self.path)
         return stat.f_bavail * stat.f_frsize
 
     def fill(self) -> None:
-        """Write until nothing fits any more."""
+        """Write until the disk is full."""
         self.taken = True
         with contextlib.suppress(OSError), self._other.open("ab", buffering=0) as file:
             for size in (len(CHUNK), SMALLEST):
@@ -44,18 +44,18 @@ class SmallDisk:
                         pass
 
     def leave(self, free_bytes: int) -> None:
-        """Write until only so much is free."""
+        """Write until only `free_bytes` are free."""
         with self._other.open("ab") as file:
             file.write(bytes(max(0, self.free_bytes - free_bytes)))
 
     def empty(self) -> None:
-        """Delete all that the other program has written."""
+        """Delete the ballast file."""
         self.taken = False
         self._other.unlink(missing_ok=True)
 
 
 async def stay_greedy(disks: list[SmallDisk]) -> None:
-    """Take at once what becomes free on the disks that the other program wants, until cancelled."""
+    """Keep refilling the disks that are marked `taken`, until cancelled."""
     while True:
         for disk in disks:
             if disk.taken:
@@ -65,7 +65,10 @@ async def stay_greedy(disks: list[SmallDisk]) -> None:
 
 @contextlib.contextmanager
 def small_disks(live: LiveCluster, size_bytes: int) -> Iterator[list[SmallDisk]]:
-    """Give each node of a cluster that is not started yet a disk of its own. Raises CommandFailed without the right to."""
+    """Mount a separate disk for each node of a cluster that has not started.
+
+    Raises CommandFailed if mounting is not permitted.
+    """
     made: list[SmallDisk] = []
     try:
         for node in live.nodes:

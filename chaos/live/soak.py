@@ -1,7 +1,7 @@
-"""Runs the stories of `days.py` one after the other in one cluster for minutes or hours, beside many viewers.
+"""A soak test that cycles through the scenarios of `days.py` in one cluster for minutes or hours, with many viewers connected.
 
-Nobody may wait for more than a second unless a fault explains it, and no node may use more memory or open files over time.
-The first node is frozen now and then, but it is never stopped, so it shows what a long life costs.
+No client may wait for more than a second unless a fault explains it, and no node may leak memory or file descriptors. The first
+node is occasionally paused but never restarted, so it shows the resource usage of a long-lived process.
 """
 
 from __future__ import annotations
@@ -29,13 +29,17 @@ from cluster.errors import ClusterError
 
 FROZEN_S: Final = 2.0
 REST_S: Final = 25.0
-"""Between two faults nothing happens for so long, so that a pause without a fault can be seen."""
+"""The fault-free interval between two faults, in which unexplained pauses can be detected."""
 SAMPLE_S: Final = 10.0
 
 
 @dataclass(slots=True)
 class Report:
-    """What a soak has seen. stories: how often each ran. stalls: when the processes of writers and of viewers stood still."""
+    """The result of a soak test.
+
+    stories: the number of runs of each scenario.
+    stalls: the intervals in which the writers' process or the viewers' process was itself stalled.
+    """
 
     began_s: float
     viewers: int
@@ -50,7 +54,7 @@ class Report:
 
     @property
     def trends(self) -> list[Trend]:
-        """What the processes with a long life used."""
+        """The resource usage trends of the long-lived processes."""
         return trends(self.samples)
 
     @property
@@ -63,11 +67,11 @@ class Report:
 
     @property
     def passed(self) -> bool:
-        """Whether everything held."""
+        """Whether all checks passed."""
         return not self.failure and not self.unexplained and all(trend.flat for trend in self.trends)
 
     def row(self) -> dict[str, Any]:
-        """The report as one value with stable keys. Times are seconds since the beginning."""
+        """Return the report as a dictionary with stable keys. Times are in seconds since the start."""
         return {
             "passed": self.passed,
             "failure": self.failure,
@@ -90,7 +94,7 @@ class Report:
 
 
 async def soak(stories: list[Story], folder: Path, seconds: float, viewers: int, on_second: Callable[[], None]) -> Report:
-    """Run the stories in turn for about so long, in a new cluster below `folder`. on_second: called every second."""
+    """Cycle through the scenarios for about `seconds` in a new cluster under `folder`. `on_second` is called every second."""
     report = Report(time.monotonic(), viewers)
     live = LiveCluster(folder, 3, shards=SHARDS, settings=SETTINGS, zones=list(ZONES))
     stalls = Stalls()
@@ -134,7 +138,7 @@ async def _run(live: LiveCluster, audience: Audience, stories: list[Story], repo
 
 
 async def _sample(live: LiveCluster, audience: Audience, report: Report) -> None:
-    """Look at all processes every SAMPLE_S."""
+    """Sample the resource usage of all processes every SAMPLE_S."""
     while True:
         await audience.look()
         for node in live.nodes:
@@ -143,7 +147,7 @@ async def _sample(live: LiveCluster, audience: Audience, report: Report) -> None
                 continue
             try:
                 metrics = (await live.ask(node, "GetCounters")).metrics
-            except ClusterError:  # it is frozen, or ends
+            except ClusterError:  # the node is paused or exiting
                 continue
             clients, storage_bytes = audience.crowd.at.get(node.address, 0), round(metrics["moot_storage_memory_bytes"])
             seen = sample(node.node_id, process, clients, storage_bytes, time.monotonic())
@@ -153,6 +157,6 @@ async def _sample(live: LiveCluster, audience: Audience, report: Report) -> None
 
 
 def run_soak(stories: list[Story], seconds: float, viewers: int, on_second: Callable[[], None]) -> dict[str, Any]:
-    """`soak` with its data in a temporary folder. Returns the row of its report."""
+    """Run `soak` in a temporary directory. Returns its report as a dictionary."""
     with tempfile.TemporaryDirectory(prefix="moot-soak-") as folder:
         return asyncio.run(soak(stories, Path(folder) / "cluster", seconds, viewers, on_second)).row()

@@ -1,20 +1,20 @@
-"""The document of a soak. It checks the order of its messages itself, so it stays small however many there are."""
+"""The document type of the soak and disk tests. It checks message order itself, so its size stays constant."""
 
 from cluster import Command, Document, anyone, field, on
 
 
 class Tally(Document, version=1):
-    """The last number of each writer, whose numbers are 1, 2, 3 and so on."""
+    """A document that verifies that each writer sends 1, 2, 3 and so on. It stores only each writer's last number."""
 
     gate = anyone
 
     last: dict[str, int] = field.public()
     wrong: list[str] = field.public()
-    """The first numbers that came twice, too early or too late."""
+    """Descriptions of the first duplicated or out-of-order numbers."""
 
     @on.message
     def count(self, ctx: Command, number: int, padding: str = "") -> None:
-        """padding: makes the message long."""
+        """Record the sender's next number. `padding` only increases the message size."""
         writer = ctx.sender.agent
         expected = self.last.get(writer, 0) + 1
         if number != expected and len(self.wrong) < 10:

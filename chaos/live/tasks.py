@@ -1,4 +1,4 @@
-"""Tasks of which none goes on alone."""
+"""Structured concurrency helpers, which ensure that no asyncio task outlives its caller."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Work = Coroutine[Any, Any, None]
 
 
 async def end(tasks: Collection[asyncio.Task[None]]) -> None:
-    """Cancel tasks, and wait until they are over. Their errors are not raised."""
+    """Cancel tasks and wait for them to finish. Their errors are suppressed."""
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
@@ -19,7 +19,7 @@ async def end(tasks: Collection[asyncio.Task[None]]) -> None:
 
 @asynccontextmanager
 async def meanwhile(*works: Work) -> AsyncIterator[list[asyncio.Task[None]]]:
-    """Run these as tasks until the end of an `async with` block. Their errors are not raised."""
+    """Run coroutines as tasks until the end of an `async with` block. Their errors are suppressed."""
     tasks = [asyncio.create_task(each) for each in works]
     try:
         yield tasks
@@ -28,7 +28,7 @@ async def meanwhile(*works: Work) -> AsyncIterator[list[asyncio.Task[None]]]:
 
 
 async def first_of(works: Iterable[Work]) -> None:
-    """Run all until the first one ends. Raises its error."""
+    """Run coroutines concurrently until the first one finishes, and raise its error, if any."""
     async with meanwhile(*works) as tasks:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for task in done:

@@ -1,4 +1,4 @@
-"""What the processes of nodes use over time: memory, open files and processor time."""
+"""Tracks the memory, file descriptors and CPU time of node processes over time, to detect leaks."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from typing import Final
 import psutil
 
 WARM_S: Final = 600.0
-"""A process fills its caches first. Only what it uses after this time is judged."""
+"""The warm-up period in which a process fills its caches. Samples from this period are ignored."""
 JUDGED_S: Final = 600.0
-"""A process is judged if it lived at least this long afterwards."""
+"""The minimum lifetime after the warm-up for a process to be evaluated."""
 GROWTH_MAX: Final = 0.1
-"""By what share memory may differ between the first and the last third of the judged time."""
+"""The allowed relative growth in memory between the first and the last third of the evaluated period."""
 FILES_GROWTH_MAX: Final = 16
-"""Tables that the storage engine has open come and go."""
+"""The allowed growth in open files. The number of tables that the storage engine has open fluctuates."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """One look at a process.
+    """One measurement of a node process's resource usage.
 
-    memory_bytes: without what the storage engine has for its buffers and cache, which fill up for hours and then stay.
-    clients: how many viewers were connected to it; they are not part of `files`.
+    memory_bytes: the resident memory, excluding the storage engine's buffers and cache, which take hours to fill.
+    clients: the number of connected viewers. Their sockets are not counted in `files`.
     """
 
     node: str
@@ -38,7 +38,7 @@ class Sample:
 
 
 def sample(node: str, process: psutil.Process, clients: int, storage_bytes: int, at_s: float) -> Sample | None:
-    """Look at a process now. None if it has ended. storage_bytes: what the storage engine has of its memory."""
+    """Sample a process, or return None if it has exited. `storage_bytes` is the storage engine's share of its memory."""
     try:
         with process.oneshot():
             times = process.cpu_times()
@@ -50,7 +50,7 @@ def sample(node: str, process: psutil.Process, clients: int, storage_bytes: int,
 
 @dataclass(frozen=True, slots=True)
 class Trend:
-    """What one process used on average in the first and in the last third of its judged time."""
+    """A process's median resource usage in the first and in the last third of its lifetime after the warm-up."""
 
     node: str
     lived_s: float
@@ -59,7 +59,7 @@ class Trend:
 
     @property
     def flat(self) -> bool:
-        """Whether it did not grow."""
+        """Whether the usage stayed within the allowed growth."""
         (first, last), (files_first, files_last) = self.memory_bytes, self.files
         return last <= first * (1 + GROWTH_MAX) and files_last <= files_first + FILES_GROWTH_MAX
 

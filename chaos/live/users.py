@@ -1,4 +1,4 @@
-"""What all loads of a cluster have: clients, and tasks that use them until the end of an `async with` block."""
+"""The base class of the workloads that run against a live cluster."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from cluster.session.client_events import Settings
 
 
 class Users(ABC):
-    """Entering calls `_begin`. Leaving ends all tasks and then closes all clients, also if `_begin` has failed."""
+    """A base class for workloads, which owns their clients and tasks for the duration of an `async with` block.
+
+    Entering calls `_begin`. Leaving cancels all tasks and then closes all clients, even if `_begin` failed.
+    """
 
     def __init__(self, live: LiveCluster) -> None:
         self._live = live
@@ -38,7 +41,7 @@ class Users(ABC):
         """Connect the clients, and start their tasks."""
 
     async def _connect(self, principal: str, settings: Settings, first: int = 0) -> Client:
-        """A new client. first: the place of the node that it tries first."""
+        """Connect a new client. `first` is the index of the node to try first."""
         nodes = turned(self._live.nodes, first)
         return await self._stack.enter_async_context(self._live.client(*nodes, principal=principal, settings=settings))
 

@@ -1,7 +1,7 @@
-"""A process with many viewers of one document, each with a session of its own: `Crowd` runs it.
+"""A subprocess that runs many viewers of one document, each with its own session. `Crowd` starts and queries it.
 
-The document changes at a fixed pace. So whoever sees nothing for longer than that had to wait.
-It is a process of its own because a thousand sessions that reconnect keep it busy for seconds, and others must not wait for it.
+The document changes at a fixed interval, so a longer gap between updates means that the viewer was delayed. The viewers run in
+a separate process because a thousand reconnecting sessions keep it busy for seconds, which must not delay the writers.
 """
 
 from __future__ import annotations
@@ -24,18 +24,20 @@ from cluster.ids import Position
 SPACE: Final = "tally"
 KEY: Final = "stage"
 OPENING_S: Final = 0.01
-"""The time between two new viewers at the beginning."""
+"""The interval between new viewers during startup."""
 RENEW_S: Final = 2.0
-"""So often the oldest viewer leaves and a new one comes."""
+"""The interval at which the oldest viewer is replaced by a new one."""
 TICK_S: Final = 0.1
 LINE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class Seen(msgspec.Struct):
-    """What the viewers say when they are asked.
+    """A status report from the subprocess that runs the viewers.
 
-    number: the last number that all of them were shown. at: how many are served by each gateway. pauses, stalls: since the
-    last question. error: the first that reached a viewer.
+    number: the highest number that all viewers have seen.
+    at: the number of viewers on each gateway.
+    pauses, stalls: those recorded since the previous report.
+    error: the first error that a viewer received.
     """
 
     number: int
@@ -46,7 +48,7 @@ class Seen(msgspec.Struct):
 
 
 class Stalls:
-    """Notices when a process itself stood still. Then it cannot tell how long others took."""
+    """A detector for stalls of the measuring process itself, during which its latency measurements are unreliable."""
 
     def __init__(self) -> None:
         self.found: list[Fault] = []
@@ -63,9 +65,10 @@ class Stalls:
 
 
 class Viewer:
-    """Watches the document, which changes every `pace_s`. seen: the last number that it was shown.
+    """A client that watches a document that changes every `pace_s` seconds, and records late updates.
 
-    pauses: where it notes that it had to wait.
+    seen: the last number that it received.
+    pauses: the list to which it appends its waits.
     """
 
     def __init__(self, addresses: Sequence[str], number: int, pace_s: float, pauses: list[Pause]) -> None:
@@ -79,11 +82,11 @@ class Viewer:
 
     @property
     def address(self) -> str:
-        """The gateway that serves it now. Empty while there is none."""
+        """The address of its current gateway, or an empty string if it is not connected."""
         return self._client.address if self._client is not None else ""
 
     async def _run(self) -> None:
-        """Watch until cancelled. Raises NotReached if it is shown something old, ClusterError if the watch ends."""
+        """Watch until cancelled. Raises NotReached if the view moves backwards, and ClusterError if the watch ends."""
         position, before_s = Position(0, -1), time.monotonic() + self._pace_s
         connecting = connect(*self._addresses, principal=self._name, open_timeout_ms=20_000, in_order=True)
         async with connecting as self._client, self._client.watch(SPACE, KEY) as watch:
@@ -97,7 +100,7 @@ class Viewer:
 
 
 async def _serve(count: int, pace_s: float) -> None:
-    """Read lines with the addresses of the gateways, and answer each with a line of `Seen`. Ends with the input."""
+    """Read lines of gateway addresses from stdin until EOF, and respond to each with a `Seen` line."""
     reader = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     addresses: list[str] = msgspec.json.decode(await reader.readline())
@@ -137,9 +140,10 @@ async def _serve(count: int, pace_s: float) -> None:
 
 
 class Crowd:
-    """The process with the viewers, for `async with Crowd(count, pace_s, addresses) as crowd`.
+    """A handle on the subprocess that runs the viewers of a soak test. Use it with `async with`.
 
-    pauses, stalls: everything that it has told. at: how many viewers each gateway served at last.
+    pauses, stalls: all that the subprocess has reported so far.
+    at: the number of viewers on each gateway in the latest report.
     """
 
     def __init__(self, count: int, pace_s: float, addresses: Sequence[str]) -> None:
@@ -175,9 +179,9 @@ class Crowd:
         return self._process.stdout
 
     async def ask(self, addresses: Sequence[str]) -> int:
-        """The last number that all viewers were shown. addresses: of the gateways for new viewers.
+        """Return the highest number that all viewers have seen. `addresses` lists the gateways for new viewers.
 
-        Raises NotReached if an error has reached a viewer.
+        Raises NotReached if a viewer has received an error.
         """
         async with self._asking:
             line = await self._send(addresses).readline()

@@ -1,13 +1,13 @@
-"""`moot play`: a page for several browsers, and a button that kills the leader of everything on it.
+"""The implementation of `moot play`: a multi-user web page with a button that kills the leader of its documents.
 
-run.py      starts three nodes, their documents and the page
-house.py    plays cards, lets guests into the chat, and says there what happened
-nodes.py    kills the leader, measures how long that was felt, and starts the node again
-guests.py   who may come in, and under which name
-server.py   serves the page, and passes its session on to a node
+run.py      starts three nodes, the documents and the web server
+house.py    a bot that plays cards, invites guests to the chat and posts events there
+nodes.py    kills the leader, measures the failover time and restarts the node
+guests.py   authenticates guests and assigns their principals
+server.py   serves the page and proxies its sessions to a node
 static/     the page
 
-All that people do goes through documents of `cluster.examples`: lobby, chat, cursors and cards.
+All user actions go through documents from `cluster.examples`: lobby, chat, cursors and cards.
 
-Invariant: nodes listen on loopback. Only the page's port can be opened to a network, and only with the code of the invitation.
+Invariant: nodes listen only on loopback. Only the page's port can be exposed to a network, and it requires the access code.
 """

@@ -1,6 +1,6 @@
-"""The house: a player that is always there. It plays cards, lets guests into the chat, and says there what happened.
+"""The house: a bot that plays cards, invites guests to the chat and posts events there.
 
-It is an ordinary client. So whoever opens the page alone has somebody to play with, and the program shows how a bot is written.
+It gives a lone visitor an opponent. As an ordinary client, it also serves as an example of how to write a bot.
 """
 
 from __future__ import annotations
@@ -25,7 +25,11 @@ THINKING_S: Final = 1.0
 
 
 class House:
-    """client: acts as HOUSE. game: the key of the present game in the space `cards`."""
+    """The bot of `moot play`, which creates the documents, manages the chat and plays cards.
+
+    client: a client with the principal HOUSE.
+    game: the key of the current game in the space `cards`.
+    """
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -33,18 +37,18 @@ class House:
         self._playing: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
-        """Make the documents. The text is made by whoever opens it first."""
+        """Create the documents, except for the shared text, which its first viewer creates."""
         await self._client.create(*LOBBY, {"size": SEATS})
         await self._client.create(*CHAT, {"title": "play"})
-        await self.say("Kill the leader whenever you like. Everybody goes on.")
+        await self.say("Kill the leader whenever you like. Everything keeps working.")
         await self.next_game(self.game)
 
     async def say(self, text: str) -> None:
-        """Tell everybody."""
+        """Post a message to the chat."""
         await self._client.send(*CHAT, "say", {"text": text})
 
     async def welcome(self) -> None:
-        """Let everybody into the chat who has a seat in the lobby."""
+        """Invite every guest who has a seat in the lobby to the chat."""
         known = {HOUSE}
         async with self._client.watch(*LOBBY) as watch:
             async for change in watch:
@@ -53,7 +57,7 @@ class House:
                     await self._client.send(*CHAT, "invite", {"who": who})
 
     async def next_game(self, over: int) -> None:
-        """Begin another game, unless somebody did already. over: the one that has ended."""
+        """Start the game that follows game number `over`, unless it has already been started."""
         if over != self.game:
             return
         self.game += 1
@@ -73,12 +77,12 @@ class House:
                     continue
                 await asyncio.sleep(THINKING_S)
                 channel, parameters = move(view)
-                with contextlib.suppress(HandlerRefused):  # the turn went on meanwhile
+                with contextlib.suppress(HandlerRefused):  # the turn has passed in the meantime
                     await self._client.send(CARDS, game, channel, parameters)
 
 
 def move(view: Mapping[str, Any]) -> tuple[str, dict[str, str]]:
-    """What the house does when it has the turn: the channel and the parameters. It keeps its eights for bad times."""
+    """Choose the bot's move, as a channel and its parameters. It plays an eight only if no other card fits."""
     cards = [held["card"] for held in view["hands"].values()]
     fitting = [card for card in cards if card["rank"] == view["top"]["rank"] or card["suit"] == view["suit"]]
     eights = [card for card in cards if card["rank"] == "8"]

@@ -1,4 +1,4 @@
-"""The nodes of the play: kills their leader when somebody wants it, and starts every node again that has ended."""
+"""Manages the nodes of `moot play`: kills the leader on request, and restarts every node that has exited."""
 
 from __future__ import annotations
 
@@ -12,13 +12,16 @@ from chaos.play.house import LOBBY
 from cluster.errors import Unavailable
 
 AWAY_S: Final = 3.0
-"""How long a node is away, so that people see that they do not need it."""
+"""How long a killed node stays down, so that users see the cluster work without it."""
 LOOK_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class Takeover:
-    """took_ms: from the signal that killed the leader until the next one answered a linearizable read."""
+    """The result of one leader failover.
+
+    `took_ms` is the time from the kill until the new leader served a linearizable read.
+    """
 
     killed: str
     leader: str
@@ -26,7 +29,10 @@ class Takeover:
 
 
 class Nodes:
-    """live: a cluster with one shard for documents, so that one node leads everything that people use."""
+    """The supervisor of the nodes of `moot play`, which kills the leader on request and restarts stopped nodes.
+
+    live: a cluster with a single document shard, so that one node leads all documents on the page.
+    """
 
     def __init__(self, live: LiveCluster) -> None:
         self._live = live
@@ -34,16 +40,16 @@ class Nodes:
         self._away = ""
 
     def state(self) -> list[dict[str, Any]]:
-        """Each node as the page shows it."""
+        """Return the status of each node for the page."""
         return [
             {"name": node.node_id, "leads": node.node_id == self._leader, "away": node.node_id == self._away}
             for node in self._live.nodes
         ]
 
     async def kill_leader(self) -> Takeover:
-        """Kill the node that leads the documents. Raises Unavailable while a node is away: the others are needed."""
+        """Kill the documents' leader. Raises Unavailable while a node is down, because the others are needed for a quorum."""
         if self._away:
-            raise Unavailable(f"{self._away} is not back yet", retry_after_ms=1000)
+            raise Unavailable(f"{self._away} has not rejoined yet", retry_after_ms=1000)
         self._away = "a node"
         try:
             victim = await self._live.leader_of(*LOBBY)
@@ -58,12 +64,12 @@ class Nodes:
                 took_ms = (time.monotonic() - began_s) * 1000
             self._leader = (await self._live.leader_of(*LOBBY)).node_id
         except BaseException:
-            self._away = ""  # `keep` looks who is really away
+            self._away = ""  # `keep` determines which node is actually down
             raise
         return Takeover(victim.node_id, self._leader, took_ms)
 
     async def keep(self) -> None:
-        """Start nodes again that have ended, and see who leads. Runs until it is cancelled."""
+        """Restart stopped nodes and track the leader, until cancelled."""
         while True:
             for node in self._live.nodes:
                 if self._live.local.state(node) == "stopped":

@@ -1,4 +1,4 @@
-"""Starts everything behind `moot play`, and stops it again."""
+"""Starts and stops the cluster, the bot and the web server of `moot play`."""
 
 from __future__ import annotations
 
@@ -22,10 +22,12 @@ SPACES: Final = (LOBBY[0], CHAT[0], TEXT[0], CARDS)
 async def run_play(
     folder: Path, listening: Sequence[socket.socket], hosts: Sequence[str], ready: Callable[[str], None]
 ) -> None:
-    """Serve until the process is told to stop, or something fails.
+    """Serve until the process receives a stop signal or a component fails.
 
-    folder: for the nodes. listening: sockets at one port. hosts: the names and addresses by which browsers reach them. ready:
-    is told the code of the invitation when guests can come.
+    folder: the directory for the nodes' data.
+    listening: the listening sockets, all on the same port.
+    hosts: the host names and addresses that browsers use.
+    ready: called with the access code once guests can connect.
     """
     guests = Guests()
     async with LiveCluster(folder, shards=1) as live, live.client(principal=HOUSE) as client:

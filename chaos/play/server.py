@@ -1,15 +1,15 @@
-"""The server of the page.
+"""The web server of `moot play`.
 
-    GET  /                 the page, and its files
-    GET  /-/moot.js        the client for browsers, as on a node
-    WS   /-/session        the session of a page, passed on to a node that runs
-    GET  /api/play         the nodes, and which game of cards is played
-    POST /api/kill         {}: kills the leader of everything on the page -> {killed, leader, took_ms}
-    POST /api/game         {over: 3}: begins another game of cards
+    GET  /                 the page and its files
+    GET  /-/moot.js        the browser client, as served by a node
+    WS   /-/session        a page's session, proxied to a running node
+    GET  /api/play         the nodes and the current card game
+    POST /api/kill         {}: kills the leader of the page's documents -> {killed, leader, took_ms}
+    POST /api/game         {over: 3}: starts the next card game
 
-Only pages of this server may use the last four, and only guests may change anything: see guests.py.
+The last four accept only same-origin requests, and only authenticated guests may make changes (see guests.py).
 
-Invariant: what a guest sends is passed on under the principal that belongs to the guest's token, whatever it says itself.
+Invariant: a guest's requests are forwarded under the principal derived from its token, regardless of what the guest claims.
 """
 
 from __future__ import annotations
@@ -56,24 +56,28 @@ POLICY: Final = (
 )
 RULES: Final = Rules(body_bytes_max=1024, requests_max=128, json_only=True, headers=((b"cache-control", b"no-store"),))
 FRAME_BYTES_MAX: Final = 1024 * 1024 + 64 * 1024
-"""As a node takes them."""
+"""The same limit as on a node."""
 CONNECTIONS_MAX: Final = 256
 OPENING_S: Final = 10.0
-"""Whoever has not shown the code by then is sent away."""
+"""The time within which a new session must present the access code."""
 CALL_TIMEOUT_S: Final = 2.0
 STOP_S: Final = 1
 STATUSES: Final = {Unauthenticated.reason: 401, Unavailable.reason: 503}
-"""HTTP status by reason of an error. All others are 400."""
+"""The HTTP status for each error reason. The default is 400."""
 
 
 class Over(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of /api/game. over: the number of the game that has ended."""
+    """The request body of /api/game. `over` is the number of the card game that has ended."""
 
     over: int
 
 
 class PlayServer:
-    """hosts: the addresses at which browsers find it. port: at all of them."""
+    """The web server of `moot play`, which serves the page and its API and proxies sessions to the nodes.
+
+    hosts: the host names and addresses that browsers use.
+    port: the port, which is the same for all hosts.
+    """
 
     def __init__(
         self, live: LiveCluster, nodes: Nodes, house: House, guests: Guests, hosts: Collection[str], port: int
@@ -99,7 +103,7 @@ class PlayServer:
         self._app = app
 
     async def serve(self, listening: list[socket.socket]) -> None:
-        """Serve until the process is told to stop."""
+        """Serve until the process receives a stop signal."""
         config = uvicorn.Config(
             self._app,
             log_config=None,
@@ -126,9 +130,7 @@ class PlayServer:
             done = await self._nodes.kill_leader()
         except NotReached as error:
             raise Unavailable(str(error)) from None
-        await self._house.say(
-            f"{who} killed {done.killed}, which led all this. {done.leader} took over after {done.took_ms:.0f} ms."
-        )
+        await self._house.say(f"{who} killed the leader, {done.killed}. {done.leader} took over after {done.took_ms:.0f} ms.")
         return JSONResponse({"killed": done.killed, "leader": done.leader, "took_ms": round(done.took_ms, 1)})
 
     async def _game(self, request: Request) -> Response:
@@ -136,14 +138,14 @@ class PlayServer:
         try:
             call = msgspec.json.decode(await request.body(), type=Over)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise InvalidRequest(f"the body cannot be read: {error}") from None
+            raise InvalidRequest(f"invalid request body: {error}") from None
         await self._house.next_game(call.over)
         return JSONResponse({"game": self._house.game})
 
     # sessions
 
     async def _session(self, browser: WebSocket) -> None:
-        """Pass a session on. When its node dies the page comes again, and gets another one."""
+        """Proxy a session to a node. If the node dies, the page reconnects and is assigned another one."""
         headers = browser.scope["headers"]
         try:
             self._site.check_host(headers)
@@ -173,9 +175,9 @@ class PlayServer:
 
     @contextlib.asynccontextmanager
     async def _node(self, session: str) -> AsyncIterator[ClientConnection]:
-        """A connection to a node that runs. A page that comes back gets the same one, because that has what the page had open.
+        """Connect to a running node. A reconnecting session gets the same node if possible, because that node has its state.
 
-        Raises OSError if none answers.
+        Raises OSError if no node responds.
         """
         for node in sorted(self._live.running(), key=lambda node: blake2b(f"{node.node_id} {session}".encode()).digest()):
             opening = connect(
@@ -196,29 +198,29 @@ class PlayServer:
             finally:
                 await connection.close()
             return
-        raise ConnectionError("no node answers")
+        raise ConnectionError("no node is reachable")
 
 
 def _opening(text: str) -> dict[str, Any]:
-    """The first frame of a page. Raises InvalidRequest."""
+    """Parse the first frame of a session. Raises InvalidRequest."""
     try:
         frame = json.loads(text)
     except (ValueError, RecursionError):
         frame = None
     if not isinstance(frame, dict) or not isinstance(frame.get("metadata"), dict):
-        raise InvalidRequest("the first frame opens a session, and says who comes")
+        raise InvalidRequest("the first frame must open a session and include metadata")
     return frame
 
 
 async def _pass_on(browser: WebSocket, node: ClientConnection) -> int:
-    """Carry frames in both directions until one side ends. Returns the code with which to close the node's."""
+    """Forward frames in both directions until either side closes. Returns the close code for the node's connection."""
     code = RETURNING
 
     async def up() -> None:
         nonlocal code
         while (message := await browser.receive())["type"] == "websocket.receive":
             await node.send(message["text"])
-        if "reason" in message and message["code"] != RETURNING:  # without a reason the connection was lost
+        if "reason" in message and message["code"] != RETURNING:  # a missing reason means a lost connection
             code = CloseCode.NORMAL_CLOSURE
 
     async def down() -> None:
@@ -232,7 +234,7 @@ async def _pass_on(browser: WebSocket, node: ClientConnection) -> int:
 
 
 def _without_nodes(text: str) -> str:
-    """A frame without the addresses of other nodes: pages do not reach them."""
+    """Strip the gateway addresses from a frame, because pages cannot reach the nodes directly."""
     if not text.startswith(('{"opened"', '{"goaway"')):
         return text
     frame = json.loads(text)
@@ -243,7 +245,7 @@ def _without_nodes(text: str) -> str:
 
 
 async def _file(request: Request) -> Response:
-    """A file of the page. Anybody may read it: it says nothing about the guests."""
+    """Serve a static file. No authentication is needed, because the files contain no guest data."""
     name = request.path_params.get("name", "index.html")
     file = resources.files("chaos.play").joinpath("static", name)
     kind = TYPES.get(f".{name.rpartition('.')[2]}")

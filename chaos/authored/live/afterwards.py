@@ -1,8 +1,8 @@
-"""Lets the rest of a test's time pass after its run.
+"""Simulates the rest of a test's duration after its live run.
 
-Nobody can move the clocks of real processes. But what becomes of a document depends on its log alone. So a test that lasts
-longer than its run goes on in `simulate()`, from the end of the log: alarms ring there, and workers answer. Other documents are
-not there: what is sent to them waits, as if they could not be reached.
+The clocks of real processes cannot be advanced, but a document's state depends only on its history. A test that lasts longer
+than its run therefore continues in `simulate()` from the end of the history, where alarms fire and workers answer. Other
+documents are not simulated: messages to them stay queued, as in a network partition.
 """
 
 from __future__ import annotations
@@ -26,11 +26,14 @@ from cluster.replay.verify import instance_in
 from cluster.simulate import Screen, Visitor
 from cluster.simulate.document import Simulation
 
-_WHERE: Final = "after the run, while the rest of `lasts` passes in memory"
+_WHERE: Final = "after the run, while simulating the rest of `lasts` in memory"
 
 
 class Afterwards:
-    """The document after the end of its log, and the same actors with new windows."""
+    """An in-memory continuation of a live run.
+
+    It resumes the document from its history and opens a new watch for each actor.
+    """
 
     def __init__(self, stage: Stage, log: Log, seats: Sequence[LiveSeat]) -> None:
         self._stage = stage
@@ -45,11 +48,11 @@ class Afterwards:
         self._screens: list[tuple[LiveSeat, Screen]] = []
         for seat in seats:
             seat.view, seat.simulation = None, self._simulation
-            with suppress(ClusterError, Refused):  # the document may let it not in any more, or fail
+            with suppress(ClusterError, Refused):  # the document may now deny access, or fail
                 self._screens.append((seat, Visitor.watch(self._simulation.visitor(seat.actor.who))))
 
     def go(self, lasts: timedelta, run: Run) -> None:
-        """Let time pass. Then everything must come to hold. What does not is added to the findings."""
+        """Advance time by `lasts`, then wait for the `eventually` checks to pass. Records a violation if they do not."""
         for _ in range(STEPS):
             self._pass(lasts / STEPS)
         promises = self._stage.declaration.eventually
@@ -62,7 +65,7 @@ class Afterwards:
         self._examine(promises, run)
 
     def _pass(self, time: timedelta) -> None:
-        """Let some time pass, and look at what came of it."""
+        """Advance time, answer open asks, and check the resulting state and views."""
         self._simulation.advance(time)
         try:
             self._answer()
@@ -84,7 +87,7 @@ class Afterwards:
                     give(worker, ask, answer)
 
     def _check_state(self) -> None:
-        """Check the present state, unless that is done. Called before each command, so no position is left out."""
+        """Check the current state if it is new. Called before each command, so that no position is skipped."""
         position, _ = self._present
         if position > self._checked:
             self._checked = position

@@ -1,4 +1,4 @@
-"""What a run has found so far, and when."""
+"""Collects the violations of a live run, and keeps the run's clock."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from chaos.checkers.violation import Violation
 from cluster.ids import Position
 
 BEFORE: Final = 15
-"""So many commands or messages are shown before what broke a promise."""
+"""The number of preceding commands or messages to show with a violation."""
 
 
 class Findings:
-    """over: set when the actors are to stop, at the end or at the first broken promise. reached: what the test says that it
-    came to. A promise is listed once, where it was broken first.
+    """The violations that a live run has found so far. Only the first violation of each check is kept.
+
+    over: set when the actors must stop, at the end of the run or at the first violation.
+    reached: the labels that the test has reported with `reached()`.
     """
 
     def __init__(self) -> None:
@@ -28,7 +30,7 @@ class Findings:
         self.begin()
 
     def begin(self) -> None:
-        """The actors begin now. began_at_s: the same by the wall clock, in Unix seconds."""
+        """Restart the run's clock when the actors start. `began_at_s` is the corresponding Unix time."""
         self._began_s = time.monotonic()
         self.began_at_s = time.time()
 
@@ -38,7 +40,7 @@ class Findings:
         return round(time.monotonic() - self._began_s, 3)
 
     async def goes_on(self, for_s: float) -> bool:
-        """Wait so long. Returns at once, with False, when the run is over."""
+        """Sleep for `for_s` seconds. Returns False as soon as the run is over, and True otherwise."""
         with suppress(TimeoutError):
             await asyncio.wait_for(self.over.wait(), max(0.0, for_s))
         return not self.over.is_set()
@@ -51,7 +53,7 @@ class Findings:
         state: Any = None,
         before: Sequence[str] = (),
     ) -> None:
-        """A promise is broken. See `Violated`."""
+        """Record a violation and end the run. `Violated` describes the arguments."""
         if all(broken.checker != known.check for known in self.violations):
             at_s = self.now_s if at_s is None else at_s
             place = "" if position is None else str(position)

@@ -1,7 +1,7 @@
-"""Leaves nothing behind, however a run ends.
+"""Cleans up the local cluster of a run, even if the run is killed.
 
-A run has its cluster in a temporary folder, and a pipe to a second process. The pipe closes when the run ends, also if somebody
-kills it. Then the second process kills the nodes that are left, paused ones too, and deletes the folder.
+The run keeps its cluster in a temporary directory and holds a pipe to a watchdog process. The pipe closes when the run exits
+for any reason. The watchdog then kills the remaining nodes, including paused ones, and deletes the directory.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from pathlib import Path
 from typing import Final
 
 CLUSTER: Final = "cluster"
-"""The folder of the cluster, inside the temporary one."""
+"""The cluster's subdirectory in the temporary directory."""
 DELETED_S: Final = 10.0
-"""A node that has just been started may still write for so long."""
+"""How long to retry the deletion, because a node that has just started may still be writing."""
 
 
 @contextmanager
 def guarded() -> Iterator[Path]:
-    """The folder for a local cluster. Nothing of it is left after the block, or after this process."""
+    """Yield a directory for a local cluster. The nodes and the directory are removed when the block or this process ends."""
     from cluster.local.local_cluster import (
-        environment_of_children,  # the second process imports it only if it has something to do
+        environment_of_children,  # imported lazily, because the watchdog rarely needs it
     )
 
     folder = Path(tempfile.mkdtemp(prefix="moot-live-"))
@@ -36,7 +36,7 @@ def guarded() -> Iterator[Path]:
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         env=environment_of_children(),
-        start_new_session=True,  # Ctrl-C is for this process only
+        start_new_session=True,  # keep Ctrl-C from reaching the watchdog
     )
     assert guard.stdin is not None
     try:
@@ -50,7 +50,7 @@ def guarded() -> Iterator[Path]:
 
 
 def clean_up(folder: Path) -> None:
-    """Kill the nodes of the cluster in a folder, and delete the folder, unless that is done."""
+    """Kill the nodes of the cluster in a directory and delete the directory, if it still exists."""
     if not folder.exists():
         return
     from cluster.local.local_cluster import LocalCluster, NoCluster

@@ -1,5 +1,7 @@
-"""Carries out a schedule. The state of a cluster follows from the faults that are on. So faults may overlap, and to heal is to
-have none.
+"""Executes a fault schedule.
+
+The desired state of the cluster is derived from the set of active faults. Faults can therefore overlap, and an empty set heals
+the cluster.
 """
 
 from __future__ import annotations
@@ -15,7 +17,10 @@ from chaos.authored.live.tested import FaultOn, TestedCluster
 
 
 class Injector:
-    """faults: everything that was done so far."""
+    """A fault injector that starts and ends each fault of a schedule at its planned time.
+
+    faults: all faults injected so far.
+    """
 
     def __init__(self, tested: TestedCluster, schedule: Schedule, leads: Leads, findings: Findings) -> None:
         self._tested = tested
@@ -23,11 +28,11 @@ class Injector:
         self._leads = leads
         self._findings = findings
         self._on: dict[int, FaultOn] = {}
-        """By their places in `faults`."""
+        """The active faults, by index in `faults`."""
         self.faults: list[Fault] = []
 
     async def run(self) -> None:
-        """Let everything fail at its time, and heal it when the run is over."""
+        """Inject each fault on schedule, and heal all remaining faults when the run is over."""
         planned = self._schedule.faults
         begins = [(fault.at_s, False, number) for number, fault in enumerate(planned)]
         ends = [(fault.at_s + fault.for_s, True, number) for number, fault in enumerate(planned)]

@@ -1,4 +1,4 @@
-"""Sees who leads the document's shard during a run."""
+"""Tracks the leader of the document's shard during a run."""
 
 from __future__ import annotations
 
@@ -13,11 +13,15 @@ from cluster.ids import DocumentId
 
 LOOK_S: Final = 0.4
 ANSWER_S: Final = 1.0
-"""A node that takes longer has no opinion."""
+"""The timeout for one query. A slower node is ignored."""
 
 
 class Leads:
-    """found: each change, in order. leader: who was seen to lead last."""
+    """A poller that records leadership changes in the document's shard.
+
+    found: every observed change, in order.
+    leader: the most recently observed leader.
+    """
 
     def __init__(self, tested: TestedCluster, document: DocumentId, findings: Findings) -> None:
         self._tested = tested
@@ -27,20 +31,20 @@ class Leads:
         self.leader = ""
 
     async def follow(self) -> None:
-        """Look again and again, until the task is cancelled."""
+        """Poll until the task is cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(LOOK_S)
 
     async def look(self) -> None:
-        """Ask all nodes. The opinion with the highest term counts."""
+        """Query all nodes and accept the response with the highest term."""
         term, node = max(await asyncio.gather(*map(self._ask, self._tested.answering)), default=(0, ""))
         if not self.found or node != self.found[-1].node:
             self.found.append(Lead(node=node, term=term, began_s=self._findings.now_s))
         self.leader = node or self.leader
 
     async def _ask(self, node: str) -> tuple[int, str]:
-        """The term and the leader that a node knows."""
+        """Return the term and the leader that a node reports."""
         try:
             answer = await self._tested.ask(node, "Where", document=self._document, timeout_s=ANSWER_S)
         except ClusterError:

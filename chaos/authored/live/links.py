@@ -1,4 +1,4 @@
-"""What one direction between two nodes does to whatever passes, as a function of the faults that are on."""
+"""Models the directed link between two nodes as a function of the active faults."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ from typing import Final
 from chaos.authored.live.schedule import PlannedFault
 
 Way = tuple[str, str]
-"""From one node to another."""
+"""A directed link, as (sender, receiver)."""
 KIB: Final = 1024
 
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """delay_s: how much later everything arrives. bytes_per_s: 0 for as many as come. lost, doubled: shares of gossip's
-    datagrams; connections lose nothing.
+    """The condition of one directed link under the active faults.
+
+    delay_s: the added latency.
+    bytes_per_s: the bandwidth limit, or 0 for none.
+    lost, doubled: the fractions of gossip datagrams that are dropped and duplicated. TCP connections lose no data.
     """
 
     cut: bool = False
@@ -27,7 +30,7 @@ class Link:
     doubled: float = 0.0
 
     def under(self, fault: PlannedFault) -> Link:
-        """The same, with one more fault."""
+        """Return this link with one more fault applied."""
         match fault.kind:
             case "cut":
                 return replace(self, cut=True)
@@ -47,7 +50,7 @@ WHOLE: Final = Link()
 
 
 def ways_of(ends: Sequence[Collection[str]], nodes: Collection[str]) -> frozenset[Way]:
-    """The directions that a fault hits. ends: senders and receivers, or those whose whole network fails."""
+    """Return the links that a fault affects. `ends` is either [senders, receivers], or [nodes] for all links of those nodes."""
     pairs = [(sender, receiver) for sender in nodes for receiver in nodes if sender != receiver]
     if len(ends) == 1:
         return frozenset(way for way in pairs if set(way) & set(ends[0]))
@@ -55,7 +58,7 @@ def ways_of(ends: Sequence[Collection[str]], nodes: Collection[str]) -> frozense
 
 
 def links_of(on: Iterable[tuple[PlannedFault, frozenset[Way]]]) -> dict[Way, Link]:
-    """Every direction that a fault hits."""
+    """Return the condition of every link that an active fault affects."""
     links: dict[Way, Link] = {}
     for fault, ways in on:
         for way in ways:
@@ -64,22 +67,22 @@ def links_of(on: Iterable[tuple[PlannedFault, frozenset[Way]]]) -> dict[Way, Lin
 
 
 class Pace:
-    """When bytes may leave one direction. They keep their order, and a slow link is slow for all connections together."""
+    """A traffic shaper for one directed link. It preserves byte order, and all connections on the link share its bandwidth."""
 
     __slots__ = ("_free_s",)
 
     def __init__(self) -> None:
         self._free_s = 0.0
-        """When the bytes that passed last have arrived."""
+        """The time at which the link finishes transmitting the last chunk."""
 
     def wait_s(self, link: Link, arrived_s: float, now_s: float) -> float:
-        """How long bytes wait that arrived at a time, if the link stays as it is. It may heal meanwhile."""
+        """Return the remaining delay for bytes that arrived at `arrived_s`, assuming that the link does not change or heal."""
         if link.cut:
             return math.inf
         due_s = arrived_s + link.delay_s
         return max(0.0, due_s - now_s, self._free_s - now_s if link.bytes_per_s else 0.0)
 
     def passed(self, link: Link, size: int, now_s: float) -> None:
-        """Bytes leave now."""
+        """Account for `size` bytes that are sent now."""
         if link.bytes_per_s:
             self._free_s = now_s + size / link.bytes_per_s

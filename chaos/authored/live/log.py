@@ -1,7 +1,7 @@
-"""Follows the log of the document during a run, and checks every position.
+"""Follows the document's history during a run and checks every position.
 
-The log is run again in this process, as `moot doc replay` does it. So the checks see the whole state, and cost the nodes
-nothing but the reading.
+The history is replayed in this process, as by `moot doc replay`. The checks therefore see the complete state, and the nodes
+only have to serve the history.
 """
 
 from __future__ import annotations
@@ -29,12 +29,15 @@ from cluster.shard.model.entries import CommandKind
 
 _KINDS: Final = {"alarm": CommandKind.ALARM, "answer": CommandKind.ANSWER}
 FAILURES: Final = 100
-"""So many of a node are looked at. It keeps each text once."""
+"""The maximum number of handler failures to fetch from a node. The node deduplicates them by message."""
 
 
 class Log:
-    """The log of a document, as far as it is known here. effects: the messages that took effect. ran: its alarms and answers.
-    positions: how many states were checked.
+    """A local copy of a document's history, which is replayed and checked as it grows.
+
+    effects: the messages that took effect.
+    ran: the alarm and answer handlers that ran.
+    positions: the number of states checked.
     """
 
     def __init__(
@@ -55,24 +58,24 @@ class Log:
 
     @property
     def instance(self) -> DocumentInstance | None:
-        """The document at the end of the log. None if it does not exist there."""
+        """The document at the end of the history, or None if it does not exist at that position."""
         return instance_in(self._replay.live)
 
     def open_asks(self, who: str) -> list[OpenAsk]:
-        """What the document asks somebody, at the end of the log."""
+        """Return the asks that are open for a principal at the end of the history."""
         return self._replay.live.open_asks(Principal.parse(who))
 
     async def read(self, ask: Ask) -> None:
-        """Take over what a node has beyond the end of the log, and which views have failed there. Raises ClusterError."""
+        """Fetch and replay a node's new commands, and report the views that failed on it. Raises ClusterError."""
         async with self._reading:
             commands, _ = await read_history(ask, self.document, 0, len(self._rows) + 1, 0)
             for command in commands:
                 self.take(command_row(command))
-                await asyncio.sleep(0)  # connections between nodes pass through this event loop
+                await asyncio.sleep(0)  # yield, because this event loop also proxies the traffic between nodes
             failures = await ask("ListSpaceErrors", space=self.document.space, limit=FAILURES)
             for failure in reversed(failures.errors):
                 here = failure.document.key == self.document.key
-                if here and failure.position.index <= len(self._rows):  # `take` reports handlers that failed, with the state
+                if here and failure.position.index <= len(self._rows):  # `take` reports failed handlers, with the state
                     try:
                         fail_handler(failure)
                     except Violation as broken:
@@ -80,7 +83,7 @@ class Log:
                         self._findings.add(broken, self._at_s(failure.time_ms), position, before=self._told(position.index))
 
     def take(self, row: dict[str, Any]) -> None:
-        """Run the next command, and check what it did."""
+        """Replay the next command and check the result."""
         self._rows.append(row)
         if told := handler_of(self._replay.live, _KINDS.get(row["kind"], 0), row["payload"].encode()):
             self.ran.append(Ran(what=told, at_s=self._at_s(row["time_ms"])))
@@ -99,7 +102,7 @@ class Log:
                 self.report(found)
 
     def broken(self, promise: Callable[..., None], *given: Any) -> Violation | None:
-        """How the state at the end of the log breaks a promise, if it does."""
+        """Run one check against the latest state. Returns its violation, if any."""
         if self.instance is None:
             return None
         try:
@@ -109,13 +112,13 @@ class Log:
         return None
 
     def report(self, broken: Violation) -> None:
-        """Report a promise that is broken at the end of the log."""
+        """Record a violation at the latest position."""
         state = None if self.instance is None else self.instance.state()
         at_s = self._at_s(self._rows[-1]["time_ms"])
         self._findings.add(broken, at_s, self._replay.live.position, state, self._told(len(self._rows)))
 
     def _told(self, index: int) -> list[str]:
-        """The last commands up to an index, line by line."""
+        """Format the last commands up to an index, one per line."""
         return [
             f"{self._at_s(row['time_ms']):7.1f} s  {row['position']['epoch']}.{row['position']['index']}  {row['sender']}  "
             f"{what_of(row)} -> {row['code']}"
@@ -123,13 +126,13 @@ class Log:
         ]
 
     def _at_s(self, time_ms: int) -> float:
-        """A time of the log, in seconds since the run began."""
+        """Convert a command's timestamp to seconds since the start of the run."""
         return round(time_ms / 1000 - self._findings.began_at_s, 3)
 
     def _check_outcome(self, row: dict[str, Any], outcome: Outcome, position: Position) -> None:
-        """Raises Violation if the handler failed, or if the command had another outcome than in the cluster."""
+        """Raise Violation if the handler failed, or if the replayed outcome differs from the outcome in the cluster."""
         for difference in self._replay.verdict.differences:
-            found = f"{difference.what} was {difference.logged}, and is {difference.replayed} when the log runs again"
+            found = f"{difference.what} was {difference.logged} in the cluster, but is {difference.replayed} on replay"
             raise Violation("replay", f"at {position} {found}")
         if outcome.error_id:
             place = (self.document, position.epoch, position.index)

@@ -1,12 +1,12 @@
-"""The network between the nodes of a live run: a proxy before the ports that they tell each other.
+"""A fault-injecting network for a live run: a proxy that listens on the ports that the nodes advertise to each other.
 
-    n1  --->  told ports of n2 (here)  --->  ports on which n2 listens
+    n1  --->  advertised ports of n2 (this proxy)  --->  ports on which n2 listens
 
-Connections for Raft carry frames in one direction only, from the node that dialled, and begin with its name. So "n1 > n2" is
-everything on connections that n1 dialled. Each packet of gossip names its sender. A datagram leaves from the told port of its
-sender, so that the answer comes back through here.
+A Raft connection carries frames only from the node that dialled, and starts with that node's name. "n1 > n2" therefore means
+all traffic on connections from n1 to n2. Every gossip packet names its sender. A datagram is forwarded from its sender's
+advertised port, so that the reply also passes through the proxy.
 
-While a node is down its told ports refuse connections, as those of a dead process do.
+While a node is down, its advertised ports refuse connections, like those of a dead process.
 """
 
 from __future__ import annotations
@@ -36,32 +36,32 @@ from cluster.transport.peer_wire import HELLO_BYTES_MAX, FrameDecoder, Hello, In
 
 CHUNK_BYTES: Final = 16 * 1024
 CHUNKS_MAX: Final = 256
-"""So many wait in one direction of a connection. Then its sender waits, too."""
+"""The number of chunks buffered per direction of a connection before backpressure applies."""
 LOOK_S: Final = 60.0
-"""What waits at a cut link looks so often whether it has healed, although it is told: timers need an end."""
+"""The longest wait between checks of a cut link. Healing wakes the waiters, but `wait_for` needs a finite timeout."""
 CHECKSUM_BYTES: Final = 4
 SENDER_FIELD: Final = 4
-"""Of a packet of gossip: see `cluster.gossip.messages`."""
+"""The index of the sender field in a gossip packet; see `cluster.gossip.messages`."""
 LENGTH: Final = struct.Struct("<I")
 AT_ONCE: Final = struct.pack("ii", 1, 0)
-"""Makes a socket that closes reset its connection."""
+"""The SO_LINGER value that makes closing a socket reset its connection."""
 
 
 def sender_of(packet: bytes) -> str:
-    """Who sent a packet of gossip. Raises msgspec.DecodeError or IndexError for what is none."""
+    """Return the sender of a gossip packet. Raises msgspec.DecodeError or IndexError if the packet is malformed."""
     fields = msgspec.msgpack.decode(packet[CHECKSUM_BYTES:], type=list[msgspec.Raw])
     return msgspec.msgpack.decode(fields[SENDER_FIELD], type=str)
 
 
 async def read_question(reader: asyncio.StreamReader) -> tuple[str, bytes]:
-    """The first packet on a connection for gossip: its sender, and its bytes. Raises EOFError."""
+    """Read the first packet of a gossip connection. Returns its sender and the bytes read. Raises EOFError."""
     length = await reader.readexactly(LENGTH.size)
     packet = await reader.readexactly(min(*LENGTH.unpack(length), STREAM_BYTES_MAX))
     return sender_of(packet), length + packet
 
 
 async def read_opening(reader: asyncio.StreamReader) -> tuple[str, bytes]:
-    """The same for a connection of Raft, or of a node that introduces itself."""
+    """Read the first frame of a Raft or introduction connection. Returns its sender and the bytes read. Raises EOFError."""
     decoder, data = FrameDecoder(HELLO_BYTES_MAX), b""
     frames: list[bytes] = []
     while not frames:
@@ -76,7 +76,7 @@ async def read_opening(reader: asyncio.StreamReader) -> tuple[str, bytes]:
 
 @dataclass(slots=True)
 class _Gate:
-    """The told ports of one node. servers, datagrams: empty while the node is down."""
+    """The proxy's listeners on one node's advertised ports. `servers` and `datagrams` are unset while the node is down."""
 
     node: LocalNode
     peer_port: int
@@ -87,21 +87,28 @@ class _Gate:
 
 @dataclass(slots=True)
 class _Connection:
-    """writers: to both ends, as far as they are reached. way: whose connection it is, once that is known."""
+    """One TCP connection through the proxy.
+
+    writers: the writers to the endpoints that are connected so far.
+    way: the link that the connection belongs to, once its sender is known.
+    """
 
     writers: list[asyncio.StreamWriter]
     way: Way = ("", "")
 
 
 class Network:
-    """Make it before the nodes start, because it configures them, and use it with `async with`."""
+    """A fault-injecting proxy for all traffic between the nodes of a local cluster.
+
+    Create it before the nodes start, because it changes their configuration. Use it with `async with`.
+    """
 
     def __init__(self, local: LocalCluster, source: Random) -> None:
         self._source = source
         self._links: Mapping[Way, Link] = {}
         self._paces: defaultdict[Way, Pace] = defaultdict(Pace)
         self._changed = asyncio.Event()
-        """Set, and replaced, when links change."""
+        """Set and replaced whenever the links change."""
         self._connections: dict[asyncio.Task[None], _Connection] = {}
         ports = choose_ports(len(local.nodes), 2, kept=[port for node in local.nodes for port, _ in node.ports])
         self._gates = {node.node_id: _Gate(node, peer, gossip) for node, (peer, gossip) in zip(local.nodes, ports, strict=True)}
@@ -124,7 +131,7 @@ class Network:
         await end(self._connections)
 
     async def open(self, name: str) -> None:
-        """Take connections for a node, unless it is done already."""
+        """Start listening on a node's advertised ports. Idempotent."""
         gate = self._gates[name]
         if gate.datagrams is None:
             listening = ((gate.peer_port, gate.node.peer_port), (gate.gossip_port, gate.node.gossip_port))
@@ -134,7 +141,7 @@ class Network:
             gate.datagrams, _ = await loop.create_datagram_endpoint(lambda: _Datagrams(self, name), local_addr=address)
 
     def close(self, name: str) -> None:
-        """Refuse connections for a node. Those that are open end with it."""
+        """Stop listening on a node's advertised ports. Established connections end when the node does."""
         gate = self._gates[name]
         for server in gate.servers:
             server.close()
@@ -144,13 +151,13 @@ class Network:
             gate.datagrams = None
 
     def change(self, links: Mapping[Way, Link]) -> None:
-        """What links do from now on, also to what waits in them. Those that are not named are whole."""
+        """Set the condition of the links, which also applies to buffered data. Links that are not listed are healthy."""
         self._links = links
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
     def reset(self, ways: Iterable[Way]) -> None:
-        """Break the connections of these directions."""
+        """Reset the connections on these links."""
         broken = set(ways)
         for connection in self._connections.values():
             if connection.way in broken:
@@ -159,7 +166,7 @@ class Network:
                     writer.transport.abort()
 
     async def _pass(self, way: Way, arrived_s: float, size: int) -> None:
-        """Wait until a link lets bytes through that arrived at a time."""
+        """Wait until the link may forward bytes that arrived at `arrived_s`."""
         pace = self._paces[way]
         while (wait_s := pace.wait_s(self._links.get(way, WHOLE), arrived_s, time.monotonic())) > 0:
             with suppress(TimeoutError):
@@ -175,7 +182,7 @@ class Network:
         task.add_done_callback(self._connections.pop)
 
     async def _carry(self, gate: _Gate, port: int, reader: asyncio.StreamReader, connection: _Connection) -> None:
-        """Carry a connection to a port of the node, until one of its ends closes it."""
+        """Proxy a connection to a port of the node until either side closes it."""
         is_gossip = port == gate.node.gossip_port
         (writer,) = connection.writers
         try:
@@ -189,13 +196,13 @@ class Network:
             cores = [self._core(reader, to_writer, there), self._core(to_reader, writer, back)]
             await first_of(cores)
         except (OSError, EOFError, msgspec.DecodeError):
-            pass  # one end is gone, or it is no node
+            pass  # one side has disconnected, or the caller is not a node
         finally:
             for each in connection.writers:
                 each.close()
 
     async def _core(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, way: Way) -> None:
-        """Pass on what comes until the sender closes its end, which passes the link too."""
+        """Forward data until the sender closes its side. The close is subject to the link's faults too."""
         waiting: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(CHUNKS_MAX)
 
         async def read() -> None:
@@ -222,7 +229,7 @@ class Network:
     # -- datagrams ---------------------------------------------------------------------------------------------------
 
     def take(self, receiver: str, data: bytes) -> None:
-        """A datagram has come to the told port of a node."""
+        """Handle a datagram that arrived at a node's advertised port."""
         try:
             sender = sender_of(data)
         except (msgspec.DecodeError, IndexError):
@@ -239,6 +246,8 @@ class Network:
 
 
 class _Datagrams(asyncio.DatagramProtocol):
+    """A UDP listener on one node's advertised gossip port, which passes each datagram to the proxy."""
+
     def __init__(self, network: Network, receiver: str) -> None:
         self._network = network
         self._receiver = receiver

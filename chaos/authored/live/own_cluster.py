@@ -1,4 +1,4 @@
-"""A cluster of processes on this machine that exists for one run. Everything can fail in it."""
+"""A temporary cluster of local processes for one run. It supports every kind of fault."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from cluster.node.membership.data_directory import STORE
 
 
 class OwnCluster:
-    """See TestedCluster. network: between the nodes of `live`."""
+    """A `TestedCluster` of local processes that the run owns. All traffic between its nodes passes through `network`."""
 
     def __init__(self, live: LiveCluster, network: Network) -> None:
         self._live = live
         self._network = network
         self._reset: set[int] = set()
-        """The faults that have broken connections, which they do once."""
+        """The reset faults that were already applied. Each applies only once."""
 
     @property
     def nodes(self) -> list[str]:
@@ -54,7 +54,7 @@ class OwnCluster:
         """See TestedCluster. Faults may overlap."""
 
     async def fail(self, on: Mapping[int, FaultOn]) -> None:
-        """See TestedCluster. All nodes change at the same time."""
+        """See TestedCluster. All nodes are updated concurrently."""
         self._network.change(links_of((each.fault, each.ways) for each in on.values()))
         for number in {number for number, each in on.items() if each.fault.kind == "reset"} - self._reset:
             self._reset.add(number)

@@ -1,6 +1,6 @@
-"""What happened in a live run of a chaos test. The report shows it, `--json` prints it.
+"""The record of a live chaos run, which the HTML report displays and `--json` prints.
 
-All times are seconds since the run began.
+All times are in seconds since the start of the run.
 """
 
 from __future__ import annotations
@@ -11,9 +11,10 @@ import msgspec
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that was done to nodes or to the network between them.
+    """A fault that was injected into nodes or into the network between them.
 
-    what: as the schedule spells it, "cut n1 > n2". ended_s: when it was undone; None if the run ended before.
+    what: the fault in schedule notation, such as "cut n1 > n2".
+    ended_s: when the fault was healed, or None if the run ended first.
     """
 
     what: str
@@ -23,7 +24,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Lead(msgspec.Struct, frozen=True, kw_only=True):
-    """From when on a node led the document's shard. node: empty while nobody was seen to lead."""
+    """An observed change of leader in the document's shard. `node` is empty if no leader was visible."""
 
     node: str
     term: int
@@ -31,10 +32,11 @@ class Lead(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LiveCall(msgspec.Struct, frozen=True, kw_only=True):
-    """One message of an actor.
+    """One message that an actor sent, with its outcome.
 
-    actor: its place in `LiveRecord.actors`. outcome: "done", the name of the refusal, or "unknown" if the actor never learned
-    it. applied: whether it took effect, as the document's log tells.
+    actor: an index into `LiveRecord.actors`.
+    outcome: "done", the name of the refusal or error, or "unknown" if the actor never learned the outcome.
+    applied: whether the message took effect, according to the document's history.
     """
 
     actor: int
@@ -48,17 +50,19 @@ class LiveCall(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Ran(msgspec.Struct, frozen=True, kw_only=True):
-    """An alarm that rang, or an answer that came, as a call of its handler."""
+    """One execution of an alarm or answer handler, formatted as a call."""
 
     what: str
     at_s: float
 
 
 class Violated(msgspec.Struct, frozen=True, kw_only=True):
-    """A promise that did not hold.
+    """A check that failed during a live run.
 
-    at_s: when the command ran, as far as it is known. position: in the document's log, "1.17"; empty for a view. state: the
-    document there, or what the actor saw. before: the last commands until then, line by line.
+    at_s: when the command ran, if known.
+    position: the document's position, such as "1.17"; empty for a check of a view.
+    state: the document's state at that position, or the actor's view.
+    before: the preceding commands, one per line.
     """
 
     check: str
@@ -70,11 +74,13 @@ class Violated(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LiveRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """A whole run.
+    """The complete record of one live chaos run.
 
-    test, context: as they were named on the command line. began: the wall clock at the beginning, RFC 3339. schedule: the
-    faults as the file of a schedule has them, to repeat them. positions: how many states of the document were checked. missed:
-    what the test could say that it reached, and did not.
+    test, context: as given on the command line.
+    began: the start time, in RFC 3339 format.
+    schedule: the faults as a schedule file, for repeating the run.
+    positions: the number of document states checked.
+    missed: the test's `reached()` labels that the run did not reach.
     """
 
     test: str

@@ -1,4 +1,4 @@
-"""One live run of a chaos test: starts a cluster, lets actors use it while things fail, and checks what came of it."""
+"""One live run of a chaos test: starts a cluster, runs the actors while injecting faults, and checks the result."""
 
 from __future__ import annotations
 
@@ -49,18 +49,22 @@ from cluster.session.client_events import Settings
 
 KEY: Final = "document"
 CONCURRENCY: Final = 8
-"""So many functions with @worker run at a time."""
+"""The maximum number of concurrent calls to @worker functions."""
 PATIENCE: Final = Settings(operation_timeout_ms=3_000)
-"""An actor that waits longer for an answer never learns it."""
+"""The client settings of actors. After the timeout, a message's outcome stays unknown to its actor."""
 LOOK_S: Final = 0.2
 READ_S: Final = 1.0
-"""Between two looks at the log during the run."""
+"""The interval between reads of the history during the run."""
 SLOW_S: Final = 20.0
-"""So much longer a busy machine may take until all is quiet."""
+"""Extra time for the run to quiesce on a busy machine."""
 
 
 class LiveRun:
-    """One run in one cluster. document: where the test creates its own. others: code that is deployed too, by its space."""
+    """The coordinator of one live chaos run against one cluster.
+
+    document: the address at which the test creates its document.
+    others: additional bundles to deploy, by space.
+    """
 
     def __init__(
         self,
@@ -87,15 +91,16 @@ class LiveRun:
         refusals = {name: cls for version in self._versions for name, cls in version.refusals.items()}
         self._stage = Stage(self._test, declaration, refusals, self.findings, lambda who: self.log.open_asks(who))
         self._settled = -1
-        """How many effects the log had when it was last found out which messages took effect."""
+        """The number of logged effects when they were last matched to the actors' messages."""
         self._seats: list[LiveSeat] = []
         self.log = Log(document, self._test, declaration, self._versions, self.findings)
         self.leads = Leads(tested, document, self.findings)
         self.injector = Injector(tested, schedule, self.leads, self.findings)
 
     async def go(self, test: str, context: str = "") -> LiveRecord:
-        """Carry it all out. test, context: as the command line names them. Raises NotReached if the cluster does not recover,
-        and ClusterError.
+        """Execute the run. `test` and `context` are as given on the command line.
+
+        Raises NotReached if the cluster does not recover, and ClusterError.
         """
         try:
             await self._act()
@@ -143,7 +148,7 @@ class LiveRun:
         return Random(f"{self._seed}/{purpose}")
 
     async def _create(self) -> bool:
-        """Create the document. Returns whether it is there."""
+        """Create the document. Returns whether that succeeded."""
         async with patient_client(*self._tested.entrance(self._declaration.actors[0])) as client:
             try:
                 await client.create(self._document.space, self._document.key, encoded(self._declaration.create))
@@ -175,7 +180,7 @@ class LiveRun:
     # -- the log -----------------------------------------------------------------------------------------------------
 
     async def _follow_log(self) -> None:
-        """Read the log again and again, until the task is cancelled."""
+        """Poll the history until the task is cancelled."""
         while True:
             for node in self._tested.answering:
                 with suppress(ClusterError):
@@ -183,9 +188,9 @@ class LiveRun:
             await asyncio.sleep(READ_S)
 
     async def _catch_up(self) -> None:
-        """Read what any replica has: the leader's has everything that was acknowledged. Find out which messages took effect."""
-        for node in await until(self._holders, f"who holds {self._document}"):
-            await until(partial(self._read, node), f"the log of {node} is read")
+        """Read the history from every replica, so that it includes all acknowledged commands. Then match the effects."""
+        for node in await until(self._holders, f"the replicas of {self._document} are known"):
+            await until(partial(self._read, node), f"the history on {node} is read")
         if len(self.log.effects) != self._settled:
             self._settled = len(self.log.effects)
             calls = [sent.call for sent in self._stage.sent]
@@ -201,14 +206,14 @@ class LiveRun:
         return True
 
     async def _settle(self) -> None:
-        """Nothing fails any more. Wait until all is quiet, and everything holds that must come to hold."""
+        """After the last fault, wait until the run has quiesced and the `eventually` checks pass."""
         ends_s = self.findings.now_s + QUIET_MS / 1000
         await self._catch_up()
-        if self._stage.failed and not self.findings.violations:  # the node that knew the traceback was killed
+        if self._stage.failed and not self.findings.violations:  # the node that had the traceback was killed
             for part, who in self._stage.failed.items():
                 self.findings.add(Violation(f"view {part}", f"it fails for {who}"))
         if self.findings.violations:
-            return  # nothing has to come to hold any more
+            return  # skip the `eventually` checks after a violation
         while not self._quiet and self.findings.now_s < ends_s + SLOW_S:
             await asyncio.sleep(LOOK_S)
             await self._catch_up()
@@ -228,7 +233,7 @@ class LiveRun:
 
     @property
     def _quiet(self) -> bool:
-        """Whether the document knows of exactly the windows that are open, and has every answer that it asked for."""
+        """Whether the document's connection count matches the open watches, and every ask that will be answered has been."""
         instance = self.log.instance
         if instance is None:
             return True
@@ -283,10 +288,9 @@ async def run_live(
     folder: Path,
     on_second: Callable[[], None] = lambda: None,
 ) -> LiveRecord:
-    """Run a test in a new cluster below a folder. test: as the command line names it. on_second: called every second.
+    """Run a test in a new cluster under `folder`. `test` is as given on the command line. `on_second` is called every second.
 
-    Raises NotReached if the cluster does not recover, Violation if there is no run because the test object cannot be made, and
-    ClusterError.
+    Raises NotReached if the cluster does not recover, Violation if the test class cannot be instantiated, and ClusterError.
     """
     mine = made(declaration)
     live = LiveCluster(folder, schedule.nodes, shards=1)
@@ -305,10 +309,10 @@ async def run_there(
     way: Way,
     on_second: Callable[[], None] = lambda: None,
 ) -> LiveRecord:
-    """The same in a cluster that runs already, with a new document in a space that is named after its code. context: as the
-    command line names the cluster.
+    """Like `run_live`, but in an existing cluster, with a new document in a space named after its code hash. `context` is the
+    cluster's name as given on the command line.
 
-    Raises InvalidRequest if its operators do not allow the faults, NotReached if it is not healthy, and as `run_live`.
+    Also raises InvalidRequest if the operators do not allow the faults, and NotReached if the cluster is unhealthy.
     """
     mine = made(declaration)
     tested = await RunningCluster.reach(way)

@@ -1,7 +1,7 @@
-"""A cluster that runs already, for example a staging cluster. Only what its operators allow fails in it.
+"""An existing cluster under test, such as a staging cluster. Only the faults that its operators allow can be injected.
 
-Each node lets itself fail (`cluster.node.admin.chaos`), and every fault has its end with it. So everything heals also if this
-process is killed.
+Each node injects its own faults (`cluster.node.admin.chaos`), and every fault carries a duration. The cluster therefore heals
+even if this process is killed.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ FAULTS: Final = {
     "kill": admin_pb2.NODE_FAULT_KILL,
 }
 TOKEN_MS: Final = 3_600_000
-"""The users of a test have tokens for so much longer than it lasts."""
+"""How long the tokens of a test's users remain valid after the end of the test."""
 
 
 class RunningCluster:
-    """See TestedCluster. `reach` makes it."""
+    """A `TestedCluster` that injects faults into an existing cluster through its admin API. Create it with `reach`."""
 
     def __init__(self, way: Way, places: Mapping[str, Place]) -> None:
         self._way = way
@@ -41,16 +41,16 @@ class RunningCluster:
         self._tokens: dict[str, str] = {}
         self._caused: set[int] = set()
         self._healed_s = 0.0
-        """When the last fault has ended, by the monotonic clock."""
+        """The monotonic time at which the last fault ends."""
 
     @classmethod
     async def reach(cls, way: Way) -> RunningCluster:
-        """Find all nodes. Raises ClusterError."""
+        """Discover all nodes. Raises ClusterError."""
         return cls(way, await gateways(way.places))
 
     async def admit(self, users: Collection[str], for_s: float) -> None:
-        """Give tokens to the users of a test, if the cluster wants any. Raises ClusterError, for example if it does not know
-        their authority.
+        """Create tokens for the test's users if the cluster requires them. Raises ClusterError, such as for an unknown
+        authority.
         """
         if "token" in self._way.proof(""):
             async with connect(*self._way.addresses, **self._way.proof("")) as operator:
@@ -80,22 +80,22 @@ class RunningCluster:
         await deploy_to([*self._places.values()], operator, space, bundle)
 
     async def healthy(self) -> None:
-        """See TestedCluster. A node that holds back what it sends may look healthy, so the faults end first."""
+        """See TestedCluster. Waits for the faults to end first, because a node that delays its traffic can appear healthy."""
         await asyncio.sleep(self._healed_s - time.monotonic())
         await until_healthy([*self._places.values()])
 
     async def check(self, faults: Collection[PlannedFault]) -> None:
-        """Raise InvalidRequest if the nodes do not let these faults happen, and other errors of the cluster."""
+        """Raise InvalidRequest if the nodes do not allow these faults. May raise other ClusterErrors."""
         for fault in faults:
             if fault.for_s * 1000 > DURATION_MS_MAX:
-                raise InvalidRequest(f"in a cluster that runs a fault lasts for {DURATION_MS_MAX / 1000:g} s at most: {fault}")
+                raise InvalidRequest(f"a fault in an existing cluster can last at most {DURATION_MS_MAX / 1000:g} s: {fault}")
         for kind in dict.fromkeys(fault.kind for fault in faults):
             if kind not in FAULTS:
-                raise InvalidRequest(f"a cluster that runs lets nobody cause {kind!r}, only {', '.join(FAULTS)}")
+                raise InvalidRequest(f"an existing cluster does not support {kind!r}, only {', '.join(FAULTS)}")
             await self._check_allowed(kind)
 
     async def allowed(self) -> list[str]:
-        """The kinds of faults that all nodes let happen. Raises InvalidRequest if there are none."""
+        """Return the kinds of faults that all nodes allow. Raises InvalidRequest if there are none."""
         found, refusal = [], None
         for kind in FAULTS:
             try:
@@ -111,11 +111,11 @@ class RunningCluster:
         await asyncio.gather(*(self.ask(node, "CauseFault", fault=FAULTS[kind], duration_ms=0) for node in self.nodes))
 
     async def ready_to_fail(self) -> None:
-        """See TestedCluster. Others use this cluster, so it recovers from each fault first."""
+        """See TestedCluster. The cluster is shared, so it must recover from each fault before the next one."""
         await self.healthy()
 
     async def fail(self, on: Mapping[int, FaultOn]) -> None:
-        """See TestedCluster. Nodes heal by themselves."""
+        """See TestedCluster. Nodes end their faults automatically."""
         new = on.keys() - self._caused
         self._caused |= new
         await asyncio.gather(*(each for number in new for each in self._causes(on[number])))
@@ -123,7 +123,7 @@ class RunningCluster:
         self._healed_s = max([self._healed_s, *(began_s + on[number].fault.for_s for number in new)])
 
     def _causes(self, on: FaultOn) -> Iterator[Awaitable[None]]:
-        """What each node is told. A link fails at the node that sends."""
+        """Yield the call to make to each affected node. A link fault is injected at the sender."""
         for node in on.nodes:
             yield self._cause(node, on.fault)
         for sender in {sender for sender, _ in on.ways}:
@@ -132,5 +132,5 @@ class RunningCluster:
 
     async def _cause(self, node: str, fault: PlannedFault, **details: Any) -> None:
         duration_ms = max(1, round(fault.for_s * 1000))
-        with suppress(Unavailable, OutcomeUnknown):  # it fails already
+        with suppress(Unavailable, OutcomeUnknown):  # the node is already failing
             await self.ask(node, "CauseFault", fault=FAULTS[fault.kind], duration_ms=duration_ms, **details)

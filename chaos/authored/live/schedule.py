@@ -1,4 +1,4 @@
-"""What fails during a live run, and when: drawn from a seed, or read from a file.
+"""The fault schedule of a live run, generated from a seed or read from a TOML file.
 
     seconds = 60
     nodes = 3
@@ -9,9 +9,9 @@
       { at = 40, for = 2, kill = "all" },
     ]
 
-A cut in one direction is written with an arrow.
+An arrow restricts a network fault to one direction.
 
-Nothing here touches a process or a socket.
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -33,18 +33,18 @@ NODES: Final = 3
 NODES_MAX: Final = 7
 SECONDS_MAX: Final = 86_400
 FIRST_S: Final = (0.3, 2.0)
-"""When the first fault of a drawn schedule comes."""
+"""The range for the start of the first fault in a generated schedule."""
 LASTS_S: Final = (0.5, 4.0)
 REST_S: Final = (1.0, 5.0)
-"""Between two faults of a drawn schedule."""
+"""The range for the gap between two faults in a generated schedule."""
 ONE_WAY: Final = 0.4
-"""Share of the network's faults that hit one direction between two nodes."""
+"""The fraction of network faults that affect only one direction between two nodes."""
 
 Seconds = Annotated[float, Meta(ge=0, le=SECONDS_MAX)]
 
 
 def names(nodes: int) -> list[str]:
-    """The names of the nodes of a cluster that exists for one run."""
+    """Return the node names of a temporary cluster."""
     return [f"n{number}" for number in range(1, nodes + 1)]
 
 
@@ -52,8 +52,12 @@ OWN_NODES: Final = tuple(names(NODES))
 
 
 class Kind(NamedTuple):
-    """One kind of fault. weight: how often it is drawn. unit: the field that says how much, if there is one. drawn: between
-    these. on_network: whether it hits what nodes send each other, and not the nodes.
+    """The parameters of one kind of fault.
+
+    weight: its relative frequency in generated schedules.
+    unit: the field that holds its magnitude, if any.
+    drawn: the range of that magnitude in generated schedules.
+    on_network: whether it affects the traffic between nodes rather than the nodes themselves.
     """
 
     weight: float
@@ -73,15 +77,19 @@ KINDS: Final = {
     "lose": Kind(1, "percent", (5, 60)),
     "double": Kind(1, "percent", (5, 60)),
 }
-"""wipe: a node dies, and its store is gone when it comes back. kib: in a second. lose, double: datagrams of gossip."""
+"""`wipe` kills a node and deletes its store. `kib` is per second. `lose` and `double` affect gossip datagrams."""
 WIPED_OF: Final = 3
-"""One of so many nodes can lose its store in a run. The others have what it has lost."""
+"""The minimum cluster size for a wipe. Only one node is wiped per run, so that the others still have its data."""
 
 
 class PlannedFault(
     msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename={"at_s": "at", "for_s": "for"}
 ):
-    """One fault. at_s: since the run began. for_s: how long it lasts. One of KINDS is given: whom it hits."""
+    """One entry in a fault schedule. Exactly one of the fields named in KINDS is set, and it holds the target.
+
+    at_s: the start, in seconds since the start of the run.
+    for_s: the duration.
+    """
 
     at_s: Seconds
     for_s: Seconds = 0
@@ -100,7 +108,7 @@ class PlannedFault(
 
     @property
     def kinds(self) -> list[str]:
-        """The kinds that are given. In a legal schedule it is one."""
+        """The kinds that are set. A valid fault has exactly one."""
         return [kind for kind in KINDS if getattr(self, kind)]
 
     @property
@@ -109,18 +117,18 @@ class PlannedFault(
 
     @property
     def target(self) -> str:
-        """Whom it hits, as the schedule spells it."""
+        """The target, as written in the schedule."""
         spelt: str = getattr(self, self.kind)
         return spelt
 
     @property
     def ends(self) -> list[str]:
-        """The names in the target: one, or sender and receiver."""
+        """The names in the target: either one name, or the sender and the receiver."""
         return [name.strip() for name in self.target.split(">")]
 
     @property
     def amount(self) -> float:
-        """How much, in the unit of its kind. 0 if it has none."""
+        """The magnitude in the unit of the fault's kind, or 0 if the kind has no unit."""
         unit = KINDS[self.kind].unit
         return getattr(self, unit) if unit else 0.0
 
@@ -130,14 +138,14 @@ class PlannedFault(
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Everything that fails in a run of so many seconds."""
+    """The faults to inject during one live run, with the run's duration and cluster size."""
 
     seconds: Annotated[float, Meta(gt=0, le=SECONDS_MAX)]
     nodes: Annotated[int, Meta(ge=1)] = NODES
     faults: list[PlannedFault] = []
 
     def to_toml(self) -> str:
-        """The text of the file that says the same."""
+        """Serialize the schedule in the format of a schedule file."""
         lines = [f"seconds = {self.seconds:g}", f"nodes = {self.nodes}", "faults = ["]
         for fault in self.faults:
             values = {"at": f"{fault.at_s:g}", "for": f"{fault.for_s:g}", fault.kind: f'"{fault.target}"'}
@@ -148,7 +156,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class ScheduleInvalid(ValueError):
-    """A file is no schedule. The text names the line and the field."""
+    """An error in a schedule file. The message names the line and the field."""
 
 
 def draw(
@@ -159,9 +167,11 @@ def draw(
     nodes: Sequence[str] = OWN_NODES,
     together: bool = True,
 ) -> Schedule:
-    """Draw the faults of a run. They follow each other, with pauses in which the cluster recovers.
+    """Generate a schedule of sequential faults, with gaps in which the cluster can recover.
 
-    kinds: only these. nodes: of the cluster. together: whether all of them may fail at once.
+    kinds: the kinds of faults to use.
+    nodes: the node names.
+    together: whether a fault may affect all nodes simultaneously.
     """
     source = random.Random(f"{seed}/schedule")
     faults: list[PlannedFault] = []
@@ -185,15 +195,15 @@ def draw(
 
 
 def read(data: bytes, nodes: Sequence[str] = ()) -> Schedule:
-    """The schedule in a file. nodes: of the cluster, if there is one already. Raises ScheduleInvalid."""
+    """Parse a schedule file. `nodes` lists the nodes of an existing cluster, if one is used. Raises ScheduleInvalid."""
     try:
         text = text_of(data)
         found = tomllib.loads(text)
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
-        raise ScheduleInvalid(f"line {line}: it is neither UTF-8 nor UTF-16, {error.reason}") from None
+        raise ScheduleInvalid(f"line {line}: the file is not valid UTF-8 or UTF-16: {error.reason}") from None
     except tomllib.TOMLDecodeError as error:
-        raise ScheduleInvalid(f"it is not TOML: {error}") from None
+        raise ScheduleInvalid(f"invalid TOML: {error}") from None
     try:
         schedule = msgspec.convert(found, Schedule)
     except msgspec.ValidationError as error:
@@ -204,49 +214,49 @@ def read(data: bytes, nodes: Sequence[str] = ()) -> Schedule:
 
 
 def _mistakes(schedule: Schedule, nodes: Sequence[str]) -> Iterator[tuple[int | None, str, str]]:
-    """What is wrong although each value has the right type: the number of the fault, the field, and why."""
+    """Yield the errors in a well-typed schedule, as (fault index, field, message)."""
     if not nodes and schedule.nodes > NODES_MAX:
-        yield None, "nodes", f"this machine runs {NODES_MAX} at most"
+        yield None, "nodes", f"a local cluster can have at most {NODES_MAX} nodes"
     known = [*(nodes or names(schedule.nodes)), LEADER, ALL]
     wiped = next((fault for fault in schedule.faults if fault.wipe), None)
     for number, fault in enumerate(schedule.faults):
         if len(fault.kinds) != 1:
-            yield number, "", f"a fault has one of {', '.join(KINDS)}"
+            yield number, "", f"a fault must have exactly one of {', '.join(KINDS)}"
             continue
         kind = KINDS[fault.kind]
         for name in fault.ends:
             if name not in known:
-                yield number, fault.kind, f"{name!r} is none of {', '.join(known)}"
+                yield number, fault.kind, f"{name!r} is not one of {', '.join(known)}"
         if fault.wipe and (fault is not wiped or fault.target == ALL or schedule.nodes < WIPED_OF):
-            yield number, fault.kind, f"only one of {WIPED_OF} nodes or more can lose its store in a run"
+            yield number, fault.kind, f"a run can wipe only one node, and needs at least {WIPED_OF} nodes to do so"
         if len(fault.ends) > 1 + kind.on_network:
-            yield number, fault.kind, f"{fault.target!r} is more than it can hit"
+            yield number, fault.kind, f"{fault.target!r} names too many nodes for this fault"
         for unit in ("ms", "kib", "percent"):
             if (getattr(fault, unit) is None) == (unit == kind.unit):
-                yield number, unit, f"{fault.kind} needs it" if unit == kind.unit else f"{fault.kind} has none"
+                yield number, unit, f"required for {fault.kind}" if unit == kind.unit else f"not allowed for {fault.kind}"
         if fault.at_s >= schedule.seconds:
-            yield number, "at", f"the run is over after {schedule.seconds:g} seconds"
+            yield number, "at", f"must be before the end of the run at {schedule.seconds:g} seconds"
 
 
 _WORDS: Final = {
     "`float`": "a number",
-    "`int`": "a whole number",
-    "`str`": "a text",
+    "`int`": "an integer",
+    "`str`": "a string",
     "`array`": "a list",
     "`object`": "a table",
 }
 _BEGINS: Final = re.compile(r"""#[^\n]*|"(?:\\.|[^"\\])*"|'[^']*'|(?P<fault>\{|\[\[)""")
-"""Of a fault, outside of comments and texts."""
+"""Matches the start of a fault. The other alternatives skip comments and strings."""
 
 
 def _place_of(error: str) -> tuple[int | None, str, str]:
-    """The number of the fault, the field, and what is wrong, of an error of msgspec."""
+    """Parse a msgspec error into (fault index, field, message)."""
     what, _, path = error.partition(" - at `$")
     place = re.fullmatch(r"(?:\.faults\[(\d+)\])?(?:\.(\w+))?`?", path)
     assert place is not None, "a schedule has nothing deeper"
     number, name = place.groups()
     if unknown := re.fullmatch(r"Object (contains unknown|missing required) field `(.*)`", what):
-        what = "there is no such field" if unknown[1] == "contains unknown" else "it is missing"
+        what = "unknown field" if unknown[1] == "contains unknown" else "missing required field"
         name = unknown[2]
     for word, plain in _WORDS.items():
         what = what.replace(word, plain)
@@ -254,7 +264,7 @@ def _place_of(error: str) -> tuple[int | None, str, str]:
 
 
 def _located(text: str, number: int | None, name: str, what: str) -> str:
-    """The message, with the line of the field, or that of its fault."""
+    """Prefix a message with the line number of the field, or else of its fault."""
     begin, end = 0, len(text)
     if number is not None:
         places = [found.start() for found in _BEGINS.finditer(text) if found["fault"]]

@@ -1,4 +1,4 @@
-"""The actors and the workers of a live run, each with a client of its own."""
+"""The actors and workers of a live run, each with its own client."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ from cluster.session.failures import failure_of
 from cluster.simulate.document import Simulation, raised_by
 
 AGAIN_S: Final = 0.1
-"""Before a window that the cluster could not serve is opened again."""
+"""The delay before reopening a watch that the cluster could not serve."""
 SILENT: Final = timedelta(hours=1)
-"""Nobody gets a question again for this time that the test leaves without an answer."""
+"""How long to suppress redelivery of an ask that the test leaves unanswered."""
 ANSWERS_S: Final = 0.8
-"""Workers answer within this time."""
+"""The maximum delay before a worker answers."""
 
 
 @dataclass(slots=True)
 class Sent:
-    """A message of an actor, with its times."""
+    """A message that an actor sent, with its start and end times."""
 
     actor: int
     call: Call
@@ -49,9 +49,13 @@ class Sent:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """What all actors of a run share. refusals: the classes that the document refuses with, by name. sent: all messages, in
-    order. failed: the parts of views that were missing because the author's code failed, each with an actor who saw it.
-    open_asks: what the document asks somebody. silent: the questions that nobody answers.
+    """The state that all actors and workers of a live run share.
+
+    refusals: the document's refusal classes, by name.
+    open_asks: returns the document's open asks for a principal.
+    sent: all messages, in order.
+    failed: the view members that were missing because the author's code failed, each with an actor that observed it.
+    silent: the IDs of the asks that the test leaves unanswered.
     """
 
     test: Chaos[Any]
@@ -65,10 +69,12 @@ class Stage:
 
 
 class LiveSeat:
-    """One actor. See `cluster.chaos.actor.Seat`.
+    """The driver of one actor in a live run. It implements `cluster.chaos.actor.Seat` and runs one step at a time.
 
-    It does one thing at a time. document: through its own client. web: the same over HTTP. number: its place among the actors.
-    simulation: where time passes for the document after the run. None before that.
+    number: the actor's index.
+    document: a handle on the actor's own client.
+    web: the actor's HTTP client.
+    simulation: the in-memory continuation after the run, or None until then.
     """
 
     def __init__(self, stage: Stage, number: int, document: Document, web: Web) -> None:
@@ -90,7 +96,7 @@ class LiveSeat:
         return datetime.fromtimestamp(time.time(), UTC) if self.simulation is None else self.simulation.now
 
     async def act(self, source: Random) -> None:
-        """Do one thing after another until the run is over."""
+        """Execute steps sequentially until the run is over."""
         pause_s = LASTS_MS / 1000 / STEPS * len(self._stage.declaration.actors)
         while await self._stage.findings.goes_on(source.expovariate(1 / pause_s)):
             try:
@@ -131,7 +137,7 @@ class LiveSeat:
         return (await self._document.send_nowait(call.channel, encoded(call.parameters))).value
 
     async def _answered(self) -> None:
-        """Wait for the answer to the last message."""
+        """Wait for the response to the last message."""
         assert self._waits is not None, "a rule awaits nothing else"
         sent, pending = self._waits
         try:
@@ -141,17 +147,17 @@ class LiveSeat:
             end(sent.call, None, raised_by(failure_of(error), self._stage.refusals) if refused else error)
         sent.ended_s = self._stage.findings.now_s
 
-    # -- the window --------------------------------------------------------------------------------------------------
+    # -- the watch ---------------------------------------------------------------------------------------------------
 
     async def enter(self) -> None:
-        """Open the window, unless it is open. The document may refuse that."""
+        """Open the actor's watch if it is not open. The document may refuse it."""
         if self._window is None or self._window.done():
             shown = asyncio.Event()
             self._window = asyncio.create_task(self._look(shown))
             await shown.wait()
 
     async def _look(self, shown: asyncio.Event) -> None:
-        """Keep the window open until the document closes it. While nobody serves it, it shows what it has shown."""
+        """Keep the watch open until the document closes it. The last view stays visible while no node serves the watch."""
         try:
             while await self._follow(shown):
                 pass
@@ -161,7 +167,7 @@ class LiveSeat:
             shown.set()
 
     async def _follow(self, shown: asyncio.Event) -> bool:
-        """Check every view of one watch. Returns whether to open another one."""
+        """Check every view of one watch. Returns whether to reopen the watch."""
         try:
             async with self._document.watch() as watch:
                 async for change in watch:
@@ -172,7 +178,7 @@ class LiveSeat:
             await asyncio.sleep(AGAIN_S)
             return True
         except ClusterError:
-            pass  # the document refuses this actor; if its code fails, the log tells
+            pass  # the document refused this actor; a failure of its code is reported through the history
         return False
 
     def _check(self) -> None:
@@ -194,14 +200,14 @@ class LiveSeat:
 
 
 class LiveWorker:
-    """Answers what the document asks one principal. Answers may come late, and twice."""
+    """A worker that answers one principal's asks in a live run. It delays its answers and sometimes sends them twice."""
 
     def __init__(self, stage: Stage, worker: Worker) -> None:
         self._stage = stage
         self._worker = worker
 
     async def serve(self, asks: Asks, source: Random) -> None:
-        """Answer until the task is cancelled."""
+        """Answer asks until the task is cancelled."""
         async for ask in asks:
             await asyncio.sleep(source.uniform(0, ANSWERS_S))
             try:
@@ -226,4 +232,4 @@ class LiveWorker:
             except (InvalidPayload, TooLarge) as error:
                 raise Violation(f"worker {self._worker.principal}", error.message) from error
             except ClusterError:
-                ask.release()  # refused, or the outcome is not known: the document asks again
+                ask.release()  # refused, or the outcome is unknown: the ask will be redelivered

@@ -1,4 +1,4 @@
-"""What a run needs of the cluster in which it takes place. There are two: one of its own, and one that is there already."""
+"""The interface between a live run and the cluster under test, which is either temporary or already running."""
 
 from __future__ import annotations
 
@@ -10,12 +10,16 @@ from chaos.authored.live.links import Way
 from chaos.authored.live.schedule import PlannedFault
 
 Entrance = tuple[Sequence[str], Mapping[str, Any]]
-"""The addresses of gateways, and what proves who comes, as `connect` takes them."""
+"""Gateway addresses and credentials, as arguments for `connect`."""
 
 
 @dataclass(frozen=True, slots=True)
 class FaultOn:
-    """A fault that is on. nodes: that are killed or paused. ways: between which nodes the network fails."""
+    """An active fault, with its target resolved to nodes or links.
+
+    nodes: the nodes that are killed or paused.
+    ways: the directed links that are affected.
+    """
 
     fault: PlannedFault
     nodes: frozenset[str]
@@ -23,32 +27,32 @@ class FaultOn:
 
 
 class TestedCluster(Protocol):
-    """Its nodes go by their names."""
+    """The interface through which a live run queries a cluster and injects faults. Nodes are identified by name."""
 
     @property
     def nodes(self) -> Sequence[str]:
-        """All nodes."""
+        """The names of all nodes."""
         ...
 
     @property
     def answering(self) -> Sequence[str]:
-        """Those that are worth asking now."""
+        """The nodes that can currently be expected to respond."""
         ...
 
     async def ask(self, node: str, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:
-        """A call of AdminService to exactly this node. Raises ClusterError."""
+        """Call an AdminService method on this specific node. Raises ClusterError."""
         ...
 
     def entrance(self, who: str, first: int = 0) -> Entrance:
-        """Where and how a principal gets in. first: the place of the node that it tries first."""
+        """Return the addresses and credentials for a principal. `first` is the index of the node to try first."""
         ...
 
     async def deploy(self, space: str, bundle: bytes) -> None:
-        """Deploy code, and wait until all nodes that answer know the space. Raises ClusterError."""
+        """Deploy code, and wait until all responsive nodes know the space. Raises ClusterError."""
         ...
 
     async def healthy(self) -> None:
-        """Wait until nothing fails any more. Raises NotReached."""
+        """Wait until the cluster is healthy. Raises NotReached."""
         ...
 
     async def ready_to_fail(self) -> None:
@@ -56,5 +60,5 @@ class TestedCluster(Protocol):
         ...
 
     async def fail(self, on: Mapping[int, FaultOn]) -> None:
-        """Bring about the state that follows from the faults that are on, each by its number."""
+        """Bring the cluster into the state that the active faults require. `on` maps a fault's index to the fault."""
         ...

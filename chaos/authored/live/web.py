@@ -1,6 +1,6 @@
-"""The HTTP requests of an actor, over real connections.
+"""Sends an actor's HTTP requests over real connections.
 
-Like a careful webhook, it repeats a request under its Idempotency-Key until somebody answers, or until its patience ends.
+Like a well-behaved webhook sender, it retries a request with the same Idempotency-Key until it gets a response or times out.
 """
 
 from __future__ import annotations
@@ -31,11 +31,15 @@ from cluster.text_files import certificates_of
 
 AGAIN_S: Final = 0.1
 FAILED: Final = 400
-"""Answers with this status or a higher one may be errors of the cluster."""
+"""The lowest status that may indicate a cluster error."""
 
 
 class Web:
-    """One user's requests to one document. addresses: gateways, the first one is tried first. proof: as `connect` takes it."""
+    """An HTTP client for one user's requests to one document.
+
+    addresses: the gateways, in the order in which they are tried.
+    proof: the credentials, as keyword arguments for `connect`.
+    """
 
     def __init__(self, addresses: Sequence[str], proof: Mapping[str, Any], document: DocumentId, patience_s: float) -> None:
         self._addresses = addresses
@@ -44,7 +48,7 @@ class Web:
         self._patience_s = patience_s
 
     async def send(self, call: Call) -> Answer:
-        """Raises the refusal of the document, another ClusterError, or OutcomeUnknown when nobody answers."""
+        """Send a request. Raises the document's refusal, another ClusterError, or OutcomeUnknown on timeout."""
         request = request_of(call.request)
         headers = dict(await self._credentials.metadata()) | request.headers | {"idempotency-key": secrets.token_hex()}
         if request.media_type:
@@ -57,7 +61,7 @@ class Web:
             try:
                 answer = await asyncio.to_thread(self._ask, address, request, headers, left_s)
             except (OSError, http.client.HTTPException):
-                await asyncio.sleep(AGAIN_S)  # the node is gone
+                await asyncio.sleep(AGAIN_S)  # the node is unreachable
                 continue
             failure = _failure_in(answer)
             if failure is None:
@@ -65,10 +69,10 @@ class Web:
             if not failure.retryable:
                 raise error_of(failure)
             await asyncio.sleep(AGAIN_S)
-        raise OutcomeUnknown("its time is up", applied=Applied.UNKNOWN)
+        raise OutcomeUnknown("the request timed out", applied=Applied.UNKNOWN)
 
     def _ask(self, address: str, request: Request, headers: Mapping[str, str], timeout_s: float) -> Answer:
-        """One attempt, in a thread of its own."""
+        """Make one blocking attempt. Runs in a separate thread."""
         connection = http.client.HTTPConnection(address, timeout=timeout_s)
         try:
             connection.connect()
@@ -87,7 +91,7 @@ class Web:
 
 
 def _failure_in(answer: Answer) -> Failure | None:
-    """The error of the cluster that an answer tells. None if the document has answered."""
+    """Return the cluster error in a response, or None if the response came from the document."""
     try:
         error = decoded(answer.body)["error"] if answer.status >= FAILED else {}
         return Failure(

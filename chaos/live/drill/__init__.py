@@ -1,8 +1,8 @@
-"""Disasters and their repair on a throwaway cluster of real processes: `moot chaos drill`.
+"""Disaster recovery drills on a temporary cluster of real processes: `moot chaos drill`.
 
 journal.py         the document type that the clients write to
-writers.py         these clients, and the check of what was acknowledged to them
-terminal.py        runs `moot` commands, and shows them with their output
-disasters.py       causes each disaster, and repairs it
-run.py             runs the chosen disasters, and verifies each repair
+writers.py         the write workload, and the check of acknowledged writes
+terminal.py        runs `moot` commands and prints them with their output
+disasters.py       causes and repairs each disaster
+run.py             runs the selected disasters and verifies each repair
 """

@@ -1,6 +1,6 @@
 """The disasters of a drill. Each function causes one, shows `moot status`, and starts the repair.
 
-It returns the time up to which acknowledged commands must survive, on the monotonic clock.
+Each returns the monotonic time up to which acknowledged commands must survive. Its docstring is printed as the heading.
 """
 
 from __future__ import annotations
@@ -27,15 +27,17 @@ from cluster.local.local_cluster import LocalNode
 from cluster.overview.status import overview_data
 
 POISON: Final = "poison-of-the-drill"
-"""The setting `halt_hook` of the nodes."""
+"""The value of the nodes' `halt_hook` setting."""
 Status = dict[str, Any]
 
 
 @dataclass(slots=True)
 class Scene:
-    """What a disaster acts on.
+    """The clusters, workload and terminal that the disasters of a recovery drill operate on.
 
-    live: the cluster that serves. spare: an empty node that replaces it after a restore. patience_s: the time for a repair.
+    live: the cluster that is currently serving.
+    spare: an empty single-node cluster that replaces it after a restore.
+    patience_s: the timeout for a repair.
     """
 
     live: LiveCluster
@@ -58,7 +60,9 @@ class Scene:
             await until(probe, what)
         except NotReached:
             findings = "; ".join(each["text"] for each in status.get("findings", ()))
-            raise NotReached(f"`moot status` never said that {what}; it says: {findings or status.get('state')}") from None
+            raise NotReached(
+                f"`moot status` never reported that {what}; last findings: {findings or status.get('state')}"
+            ) from None
         return status
 
     async def show_status(self) -> None:
@@ -67,7 +71,7 @@ class Scene:
         await self.terminal.run("moot status", (Exit.DONE, Exit.NO, Exit.UNREACHABLE))
 
     async def until_archived(self) -> float:
-        """Wait until `moot status` says that the archive has all commands so far. Returns the time of the call."""
+        """Wait until `moot status` reports that all commands so far are archived. Returns the time of the call."""
         began_s = asked_s = time.monotonic()
 
         def has_all(status: Status) -> bool:
@@ -87,12 +91,12 @@ class Scene:
 
 
 def _recommended(status: Status, pattern: str) -> list[str]:
-    """The commands of this form that the findings recommend."""
+    """Return the commands matching `pattern` that the findings recommend."""
     return [found[0] for each in status["findings"] if (found := re.search(pattern, each["next"]))]
 
 
 async def halt(scene: Scene) -> float:
-    """A command halts every replica that applies it, as an error in Moot would."""
+    """A poison command halts every replica that applies it, as a bug in Moot would."""
     live, key = scene.live, next(iter(scene.writers.acknowledged))
     pattern = r"moot shards isolate \d+ \d+ \d+"
 
@@ -121,10 +125,10 @@ async def archive(scene: Scene) -> float:
     await scene.until_archived()
     before = ids(await scene.until_status("the archive has an id", ids))
     for folder in list(scene.archive.iterdir()):
-        folder.rename(scene.archive.with_name(f"deleted-{folder.name}"))  # atomic, although the nodes keep writing
-    await scene.until_status("the archive is a new one", lambda status: ids(status).isdisjoint(before))
+        folder.rename(scene.archive.with_name(f"deleted-{folder.name}"))  # a rename is atomic even while the nodes are writing
+    await scene.until_status("the archive has a new id", lambda status: ids(status).isdisjoint(before))
     await scene.show_status()
-    scene.terminal.tell("No repair is needed: the nodes fill the archive again.")
+    scene.terminal.tell("No repair is needed: the nodes rebuild the archive automatically.")
     await scene.until_archived()
     await scene.terminal.run(f"moot backup verify {shlex.quote(str(scene.archive))}")
     return math.inf
@@ -179,4 +183,4 @@ async def everything(scene: Scene) -> float:
 DISASTERS: Final[dict[str, Callable[[Scene], Awaitable[float]]]] = {
     each.__name__: each for each in (halt, archive, majority, everything)
 }
-"""In the order in which one cluster can suffer them."""
+"""Ordered so that one cluster can go through all of them in sequence."""

@@ -1,10 +1,10 @@
-"""The document of a drill. It keeps every command, so a read shows which ones were lost."""
+"""The document type of a drill. It stores every command, so a read shows which ones were lost."""
 
 from cluster import Command, Document, anyone, field, on
 
 
 class Journal(Document, version=1):
-    """The numbers of all commands, in the order in which they ran."""
+    """An append-only list of the numbers of all commands, in execution order."""
 
     gate = anyone
 
@@ -12,5 +12,5 @@ class Journal(Document, version=1):
 
     @on.message
     def write(self, ctx: Command, number: int, note: str = "") -> None:
-        """note: is not stored; it carries the text at which nodes crash."""
+        """Append a number. `note` is not stored; it carries the poison string that halts replicas."""
         self.numbers.append(number)

@@ -21,7 +21,7 @@ ARCHIVE_EVERY_MS: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class Survived:
-    """A disaster whose repair was verified. kept, lost: acknowledged commands."""
+    """The result of one disaster whose repair was verified. `kept` and `lost` count acknowledged commands."""
 
     disaster: str
     kept: int
@@ -30,7 +30,7 @@ class Survived:
 
 @dataclass(slots=True)
 class Report:
-    """The result of a drill. failure: why it stopped; empty if it passed."""
+    """The result of a disaster recovery drill. `failure` is the reason that it stopped, or empty if it passed."""
 
     survived: list[Survived] = field(default_factory=list)
     failure: str = ""
@@ -39,9 +39,11 @@ class Report:
 async def run_drill(
     folder: Path, names: Collection[str], tell: Callable[[str], None], *, manual: bool, patience_s: float
 ) -> Report:
-    """Run a drill in an empty folder.
+    """Run a drill in an empty directory.
 
-    tell: shows one line. manual: whether a person types the repairs. patience_s: how long to wait for a repair.
+    tell: prints one line.
+    manual: whether the user types the repair commands.
+    patience_s: the timeout for a repair.
     """
     report, step = Report(), "start"
     archive = folder / "archive"

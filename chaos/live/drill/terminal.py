@@ -1,4 +1,4 @@
-"""The terminal of a drill's operator: it runs `moot` commands as processes, and shows them with their output."""
+"""Runs the `moot` commands of a drill as subprocesses, and prints them with their output."""
 
 from __future__ import annotations
 
@@ -16,7 +16,12 @@ from cluster.local.local_cluster import environment_of_children
 
 
 class Terminal:
-    """tell: shows one line. manual: whether a person types the repairs. addresses: the nodes that commands talk to."""
+    """The operator's terminal in a recovery drill. It runs repair commands, or prompts the user to run them.
+
+    tell: prints one line.
+    manual: whether the user types the repair commands.
+    addresses: the nodes that the commands connect to.
+    """
 
     def __init__(self, folder: Path, tell: Callable[[str], None], *, manual: bool) -> None:
         self._folder = folder
@@ -25,7 +30,7 @@ class Terminal:
         self.addresses: Sequence[str] = ()
 
     async def repair(self, *commands: str) -> None:
-        """Run the commands of a repair, or ask the person to run them. Raises DrillFailed."""
+        """Run the commands of a repair, or prompt the user to run them. Raises DrillFailed."""
         if self._manual:
             self.tell("Your turn. Type this in another terminal:")
             for line in (f"export MOOT_ADDRESS={','.join(self.addresses)}", *commands):
@@ -35,7 +40,7 @@ class Terminal:
             await self.run(command)
 
     async def run(self, command: str, codes: Collection[int] = (0,)) -> None:
-        """Run a command line that begins with `moot`. Raises DrillFailed for other exit codes, and NotReached if it hangs."""
+        """Run a `moot` command line. Raises DrillFailed if the exit code is not in `codes`, and NotReached if it hangs."""
         self.tell(f"$ {command}")
         environment = environment_of_children() | {"MOOT_ADDRESS": ",".join(self.addresses)}
         with tempfile.TemporaryFile("w+") as output, tempfile.TemporaryFile() as no_input:

@@ -1,4 +1,4 @@
-"""The write load of a drill, and the check that acknowledged commands vanish only as announced."""
+"""The write workload of a drill, and the check that acknowledged commands are lost only within the announced window."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ SETTINGS: Final = Settings(operation_timeout_ms=5_000)
 
 
 class DrillFailed(Exception):
-    """A repair has failed, or the cluster has broken a promise."""
+    """An error for a repair command that failed, or for a cluster that violated a guarantee during a drill."""
 
 
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
-    """A command whose client got an answer. at_s: when, on the monotonic clock."""
+    """A command that was acknowledged to its client. `at_s` is the monotonic time of the acknowledgement."""
 
     number: int
     epoch: int
@@ -35,25 +35,29 @@ class Acknowledged:
 
 
 def check_journal(key: str, acknowledged: Sequence[Acknowledged], numbers: Sequence[int], epoch: int, safe_s: float) -> int:
-    """Count the acknowledged commands that a journal lacks. Raises DrillFailed if it has one twice, or a loss is not allowed.
+    """Count the acknowledged commands that are missing from a journal. Raises DrillFailed for a duplicate or a forbidden loss.
 
-    numbers, epoch: what a read has returned. safe_s: the operator was told that only later commands may be lost.
+    numbers, epoch: the result of reading the journal.
+    safe_s: only commands acknowledged after this time may be lost, as announced to the operator.
     """
     present = set(numbers)
     if len(present) < len(numbers):
         raise DrillFailed(f"{SPACE}/{key} has applied a command twice")
     lost = [each for each in acknowledged if each.number not in present]
     for each in lost:
-        what = f"{SPACE}/{key} lacks the acknowledged command {each.number}"
+        what = f"{SPACE}/{key} is missing the acknowledged command {each.number}"
         if each.at_s <= safe_s:
             raise DrillFailed(f"{what}, whose loss was not announced")
         if epoch <= each.epoch:
-            raise DrillFailed(f"{what}, and its epoch has not risen above {each.epoch}")
+            raise DrillFailed(f"{what}, and its epoch has not increased beyond {each.epoch}")
     return len(lost)
 
 
 class Writers(Users):
-    """Writes to one journal in each shard, inside an `async with` block. acknowledged: the commands of each journal."""
+    """The workload of a recovery drill, which writes to one journal per shard for the duration of an `async with` block.
+
+    acknowledged: the acknowledged commands of each journal.
+    """
 
     def __init__(self, live: LiveCluster, shards: int) -> None:
         super().__init__(live)
@@ -87,7 +91,7 @@ class Writers(Users):
         self.acknowledged[key].append(Acknowledged(number, answer.position.epoch, time.monotonic()))
 
     async def until_accepted(self, live: LiveCluster, timeout_s: float) -> None:
-        """Wait until every journal has accepted a command of a new client. Raises NotReached."""
+        """Wait until every journal has accepted a command from a new client. Raises NotReached."""
 
         async def accepted() -> bool:
             self.raise_errors()
@@ -107,7 +111,7 @@ class Writers(Users):
                 answer = await client.read(SPACE, key)
                 numbers = answer.value["numbers"]
                 lost += check_journal(key, before, numbers, answer.position.epoch, safe_s)
-                # The next disaster is not to blame for these losses.
+                # Forget the lost commands, so that they are not attributed to the next disaster.
                 commands[: len(before)] = remaining = [each for each in before if each.number in numbers]
                 kept += len(remaining)
         return kept, lost

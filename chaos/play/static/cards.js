@@ -90,8 +90,8 @@ export function startCards(client) {
 
   const told = (view, now, isMine, canPlay) => {
     if (view.winner) return view.winner === me ? "You won!" : `${nameOf(view.winner)} won.`;
-    if (!view.top) return view.players.includes(me) ? "Deal when everybody is here." : "Same suit or same rank. An eight always fits. Who has no cards left wins.";
-    if (isMine) return calling ? "Which suit goes on?" : canPlay ? "Your turn" : "Nothing fits: draw a card";
+    if (!view.top) return view.players.includes(me) ? "Deal when all players have joined." : "Match the suit or the rank. Eights are wild. The first player with no cards left wins.";
+    if (isMine) return calling ? "Choose a suit" : canPlay ? "Your turn" : "No playable card: draw one";
     return `${nameOf(now)} plays`;
   };
 
@@ -104,7 +104,7 @@ export function startCards(client) {
     });
     const next = () => ask("/api/game", { over: number }).then(({ game }) => follow(game), (error) => tell(error.message));
     if (view.winner) return [made("Play again", next)];
-    if (isOn) return isLate && now !== me ? [made("Begin another game", next, "")] : [];
+    if (isOn) return isLate && now !== me ? [made("Start a new game", next, "")] : [];
     if (!view.players.includes(me)) return [made("Join the game", () => send("sit"))];
     return [made("Deal", () => send("deal"))];
   };

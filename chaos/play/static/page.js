@@ -14,7 +14,7 @@ function comeIn(name) {
   const client = enter(name);
   client.subscribe(() => {
     if (client.status === "refused") ask(client.error.message);
-    if (client.status === "offline") tell("There is no connection at the moment. What you do meanwhile is not lost.");
+    if (client.status === "offline") tell("You are offline. Your changes will be sent when you reconnect.");
   });
   const follow = startCards(client);
   startTalk(client);
@@ -55,9 +55,9 @@ new MutationObserver(() => {
 document.querySelector("#invite").onclick = async () => {
   try {
     await navigator.clipboard.writeText(location.href);
-    tell("The address is copied. Open it in another window, or send it to a friend.");
+    tell("Link copied. Open it in another window, or send it to a friend.");
   } catch {
-    tell(`The address for others: ${location.href}`); // browsers copy only on secure pages
+    tell(`Share this link: ${location.href}`); // browsers copy only on secure pages
   }
 };
 

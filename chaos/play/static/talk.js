@@ -18,7 +18,7 @@ export function startTalk(client) {
     people.replaceChildren(
       ...whos.map((who) => paint(element("li", { textContent: who === client.principal ? `${nameOf(who)} (you)` : nameOf(who) }), who)),
     );
-    if (lobby.error) tell(lobby.error.name === "Full" ? "There is no seat left." : lobby.error.message);
+    if (lobby.error) tell(lobby.error.name === "Full" ? "The lobby is full." : lobby.error.message);
   });
 
   chat.subscribe((view) => {

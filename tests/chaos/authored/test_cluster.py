@@ -182,9 +182,9 @@ def test_the_command_tells_what_happened_the_state_and_how_to_see_it_again() -> 
 
 def test_a_place_without_a_test_is_refused_by_its_cause(tmp_path: Path) -> None:
     (tmp_path / "broken.py").write_text("import nowhere\n")
-    with pytest.raises(NoSuchTest, match=r"broken\.py cannot be imported: ModuleNotFoundError: "):
+    with pytest.raises(NoSuchTest, match=r"cannot import .*broken\.py: ModuleNotFoundError: "):
         load_test(str(tmp_path / "broken.py"))
-    with pytest.raises(NoSuchTest, match=r"no file nowhere\.py"):
+    with pytest.raises(NoSuchTest, match=r"nowhere\.py does not exist"):
         load_test("nowhere.py::Table")
     with pytest.raises(NoSuchTest, match=r"planted\.py::Players or "):
         load_test(str(HERE / "planted.py"))

@@ -131,7 +131,7 @@ def test_a_message_without_await_is_a_mistake_of_the_rule() -> None:
         async def add(self, me: Actor) -> None:
             me.add(amount=1)
 
-    assert broken(Forgets) == "rule add: add(amount=1) was not sent: write `await` before it"
+    assert broken(Forgets) == "rule add: add(amount=1) was not sent: add `await` before it"
 
 
 def test_who_closes_the_window_and_meant_a_message_is_told_so() -> None:
@@ -272,7 +272,7 @@ def test_a_rule_that_relies_on_a_view_which_its_actor_does_not_have_is_told_so()
         async def bid(self, me: Actor) -> None:
             await me.bid(cents=me.view["bidders"])
 
-    assert broken(Strangers).endswith("(me.view is None: it is not let in)")
+    assert broken(Strangers).endswith("(me.view is None: the actor was denied access)")
 
 
 def test_a_connection_that_the_document_refuses_is_no_mistake() -> None:

@@ -151,7 +151,7 @@ def test_a_function_without_a_seed_is_told_what_to_do(wrong: Callable[[], object
     failure = single_node.run(read_declaration(Chance), 1)
     assert failure is not None
     assert failure.check == f"worker {PAYMENTS}"
-    assert "let the test replace it" in failure.what
+    assert "replace it with a fake" in failure.what
 
 
 @RUNNERS
@@ -166,7 +166,7 @@ def test_what_no_function_takes_is_a_mistake_and_so_is_an_answer_that_no_handler
     class Vague(Sale):
         workers = (vague, pack)
 
-    for test, why in ((Half, "no function of the test takes what the document asks"), (Vague, "the answer")):
+    for test, why in ((Half, "no @worker function"), (Vague, "the answer")):
         failure = runner(read_declaration(test), 1)
         assert failure is not None
         assert failure.check == f"worker {PAYMENTS}"

@@ -92,7 +92,7 @@ async def test_everybody_goes_on_when_the_leader_is_killed(url: str, tmp_path: P
         await ann.run("document.querySelector('#kill').click()")
         for tab in tabs:
             told = await tab.until("document.querySelector('#news.shown')?.textContent")
-            story = re.match(r"Ann killed (n\d), which led all this\. (n\d) took over", told)
+            story = re.match(r"Ann killed the leader, (n\d)\. (n\d) took over", told)
             assert story is not None, told
             assert story[1] != story[2]
 

@@ -1,13 +1,13 @@
-"""The report of a live run: one HTML file that people attach to a ticket. It loads nothing from anywhere.
+"""The report of a live run: one self-contained HTML file that can be attached to a ticket.
 
-It says first whether the run passed, and if not, what broke. Then it shows the run, and how to run it again.
+It starts with the verdict and any violations, followed by the timeline and the command that repeats the run.
 
-    figures.py   what the messages tell about the cluster: how they ended, and how long nobody got an answer
-    timeline.py  one time axis for faults, leaders, latencies and each actor's messages
-    bars.py      draws its rows
-    charts.py    draws how often and how fast the cluster answered
-    elements.py  builds the HTML, and escapes all text
-    static/      look and script; the colours are those of `moot dashboard`
+    figures.py   computes message outcomes, response rates and the longest unavailability
+    timeline.py  shows faults, leaders, latencies and each actor's messages on one time axis
+    bars.py      draws the rows of the timeline
+    charts.py    draws the throughput and latency charts
+    elements.py  builds the HTML and escapes all text
+    static/      the stylesheet and script; the colours match `moot dashboard`
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ STATE_CHARACTERS: Final = 50_000
 
 
 def page(record: LiveRecord) -> str:
-    """The report of a run."""
+    """Render the report of a run as HTML."""
     script = _file(DASHBOARD, "scale.js") + _file(__package__, "report.js")
     style = _file(DASHBOARD, "look.css") + _file(__package__, "report.css")
     trusted = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
@@ -65,10 +65,10 @@ def _verdict(record: LiveRecord) -> str:
 
 
 def _headline(record: LiveRecord) -> str:
-    """What broke first, in one line."""
+    """Summarize the first violation, or the success, in one line."""
     if record.violations:
         return record.violations[0].what.partition("\n")[0]
-    return "Every promise of the test held." if _worked(record) else "But no message took effect, so this tells nothing."
+    return "All checks passed." if _worked(record) else "No message took effect, so the result is inconclusive."
 
 
 def _worked(record: LiveRecord) -> bool:
@@ -76,14 +76,14 @@ def _worked(record: LiveRecord) -> bool:
 
 
 def _summary(record: LiveRecord) -> Element:
-    """Whether the run passed, and what it was."""
+    """Render the verdict and the key facts of the run."""
     kind, sign = ("bad", "✕") if record.violations else ("good", "✓") if _worked(record) else ("warn", "!")
     facts = [
         f"{record.seconds:.0f} s on {counted(len(record.nodes), 'node')}",
         counted(len(record.faults), "fault"),
-        f"{counted(len(record.calls), 'message')} of {counted(len(record.actors), 'actor')}",
+        f"{counted(len(record.calls), 'message')} from {counted(len(record.actors), 'actor')}",
         f"{counted(record.positions, 'state')} checked",
-        f"began {record.began}",
+        f"started {record.began}",
         f"Moot {record.version}",
     ]
     title = make("h1", {}, make("span", {"class": f"sign {kind}", "aria-hidden": "true"}, sign), _verdict(record))
@@ -98,16 +98,16 @@ def _summary(record: LiveRecord) -> Element:
 
 
 def _violation(record: LiveRecord, broken: Violated) -> Element:
-    """A broken promise: where, the state there, and what came before."""
-    place = f"at position {broken.position}" if broken.position else "in what an actor saw"
+    """Render a violation with its position, the state and the preceding commands."""
+    place = f"at position {broken.position}" if broken.position else "in an actor's view"
     if broken.at_s is not None:
         during = [fault.what for fault in record.faults if fault.began_s <= broken.at_s <= (fault.ended_s or math.inf)]
         place += f", after {broken.at_s:.1f} s" + (f", during {' and '.join(during)}" if during else "")
-    before = make("div", {}, make("h3", {}, "What came before"), _text("\n".join(broken.before) or "nothing"))
+    before = make("div", {}, make("h3", {}, "Preceding events"), _text("\n".join(broken.before) or "none"))
     state = make(
         "div",
         {},
-        make("h3", {}, "The state there" if broken.position else "The view"),
+        make("h3", {}, "State" if broken.position else "View"),
         _text(cut(legible(broken.state), STATE_CHARACTERS)),
     )
     title = make("h2", {}, make("span", {"class": "bad"}, broken.check), f" {place}")
@@ -120,22 +120,22 @@ def _text(text: str) -> Element:
 
 
 def _run(record: LiveRecord) -> Element:
-    """The run in numbers, and on a time axis."""
+    """Render the run's statistics and timeline."""
     ends = Counter(map(end_of, record.calls))
     answered = sorted(call.ended_s - call.began_s for call in record.calls if end_of(call) in ANSWERED)
     pause = longest_pause(record.calls)
     numbers = {}
     if answered:
-        numbers["half of all answers within"] = duration(answered[len(answered) // 2] * 1000)
-        numbers["99 of 100 within"] = duration(answered[len(answered) * 99 // 100] * 1000)
+        numbers["median latency"] = duration(answered[len(answered) // 2] * 1000)
+        numbers["p99 latency"] = duration(answered[len(answered) * 99 // 100] * 1000)
     if pause:
-        numbers["longest time without an answer"] = duration(pause.lasted_s * 1000)
+        numbers["longest gap between responses"] = duration(pause.lasted_s * 1000)
     items = [make("div", {}, make("dt", {}, name), make("dd", {}, number)) for name, number in numbers.items()]
     keys = [make("li", {"class": end}, f"{ends[end]:,} {name}") for end, name in ENDS.items() if ends[end]]
     return make(
         "section",
         {"class": "sheet"},
-        make("h2", {}, "The run"),
+        make("h2", {}, "Timeline"),
         make("dl", {"class": "legend"}, *items),
         make("ul", {"class": "keys"}, *keys),
         make("div", {"class": "tools"}),
@@ -144,12 +144,12 @@ def _run(record: LiveRecord) -> Element:
 
 
 def _again(record: LiveRecord) -> Element:
-    """How to run it again."""
+    """Render the instructions for repeating the run."""
     there = ["--context", record.context] if record.context else []
     command = shlex.join(
         ["moot", "chaos", "live", record.test, "--schedule", "faults.toml", "--seed", str(record.seed), *there]
     )
-    told = "A seed repeats the schedule, not the run: real processes never take exactly as long again."
+    told = "The seed reproduces the fault schedule but not the exact run, because the timing of real processes varies."
     file = {"download": "faults.toml", "href": f"data:text/plain,{quote(record.schedule, errors='replace')}"}
     link = make("a", file, "faults.toml")
     return make(
@@ -163,11 +163,13 @@ def _again(record: LiveRecord) -> Element:
 
 
 def _messages(record: LiveRecord) -> Element:
-    """How the messages of each channel ended, and what was never reached. What was always refused tests nothing."""
+    """Render the outcomes per channel and the labels never reached. These reveal gaps, such as a message that is always
+    refused.
+    """
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     for call in record.calls:
         counts[call.channel][end_of(call) if end_of(call) in (DONE, UNKNOWN) else call.outcome] += 1
-    head = make("tr", {}, *(make("th", {"scope": "col"}, name) for name in ("message", "done", "no answer", "refused")))
+    head = make("tr", {}, *(make("th", {"scope": "col"}, name) for name in ("message", "done", "no response", "refused")))
     rows = []
     for channel, ends in sorted(counts.items()):
         refused = ", ".join(f"{count:,} {name}" for name, count in ends.most_common() if name not in (DONE, UNKNOWN))

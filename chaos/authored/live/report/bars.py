@@ -1,7 +1,7 @@
-"""Draws a row of the timeline: a name, and beside it a plot with bars for what lasted for a while.
+"""Draws one row of the timeline: a label, and a plot with a bar for each time interval.
 
-A drawing is an SVG whose horizontal unit is a second, stretched to the width of the page. Text is placed by `--at` and `--for`,
-also in seconds. All bars of one kind are one path: a page with 20,000 elements is slow.
+A plot is an SVG whose horizontal unit is one second, stretched to the page width. Text is positioned with `--at` and `--for`,
+also in seconds. All bars of one kind form a single path, because a page with 20,000 elements is slow.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from chaos.authored.live.report.figures import FAILED, REFUSED
 from cluster.chaos.actor import DONE, UNKNOWN
 
 HEIGHT: Final = 16
-"""Of one lane, in units of the drawing."""
+"""The height of one lane, in SVG units."""
 KINDS: Final = {
     "hit": (1, 15),
     "lead": (5, 11),
@@ -28,12 +28,16 @@ KINDS: Final = {
     UNKNOWN: (1, 15),
     "broken": (1, 15),
 }
-"""From where to where a bar reaches, so that kinds differ not only by colour. Later kinds lie above earlier ones."""
+"""The top and bottom of each kind of bar, so that kinds differ by more than colour. Later kinds are drawn on top."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """Something that lasted for a while. kind: one of `KINDS`, also a class of static/report.css. told: its details."""
+    """One time interval on the report's timeline.
+
+    kind: a key of `KINDS`, and a CSS class in static/report.css.
+    told: the description, shown as a tooltip or label.
+    """
 
     began_s: float
     ended_s: float
@@ -44,7 +48,11 @@ class Bar:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """Bars in order of time, in one lane or several. note: a few quiet words after the name. named: all details are shown."""
+    """One labelled row of the report's timeline, with bars in time order in one or more lanes.
+
+    note: secondary text after the name.
+    named: whether each bar's description is shown as a label.
+    """
 
     name: str
     note: str
@@ -53,7 +61,7 @@ class Row:
 
 
 def drawn(row: Row, length: float) -> Element:
-    """A row on an axis of so many seconds."""
+    """Draw a row on an axis of `length` seconds."""
     paths: dict[str, list[str]] = defaultdict(list)
     lanes: dict[int, list[Bar]] = defaultdict(list)
     for bar in row.bars:
@@ -70,10 +78,10 @@ def drawn(row: Row, length: float) -> Element:
 
 
 def _names(bars: Sequence[Bar], length: float) -> Iterator[Element]:
-    """The names of bars of one lane. Each may reach to the next bar. The last one stands where there is more room."""
+    """Label the bars of one lane. A label may extend to the next bar. The last label goes on the side with more space."""
     edges = [0.0, *(bar.began_s for bar in bars), length]
     for bar, before_s, after_s in zip(bars, edges, edges[2:], strict=False):
-        middle_s = (before_s + bar.began_s) / 2  # the name of the bar before may reach to here
+        middle_s = (before_s + bar.began_s) / 2  # the previous bar's label may extend to here
         late = bar is bars[-1] and bar.began_s - middle_s > length - bar.began_s
         room = placed(middle_s, bar.began_s) if late else placed(bar.began_s, after_s)
         attributes = {"class": "name late" if late else "name", "style": f"{room}; --lane: {bar.lane}"}
@@ -81,17 +89,17 @@ def _names(bars: Sequence[Bar], length: float) -> Iterator[Element]:
 
 
 def placed(began_s: float, ended_s: float) -> str:
-    """The style of an element that lasts from one time to another."""
+    """Return the CSS that positions an element over a time interval."""
     return f"--at: {began_s:.3f}; --for: {ended_s - began_s:.3f}"
 
 
 def plot(length: float, height: int, shapes: Iterable[Element]) -> Element:
-    """The place for a drawing of this height."""
+    """Wrap shapes in an SVG plot of the given height."""
     box = f"0 0 {length:.3f} {height}"
     drawing = make("svg", {"viewBox": box, "preserveAspectRatio": "none", "aria-hidden": "true"}, *shapes)
     return make("div", {"class": "plot", "style": f"--height: {height}"}, drawing)
 
 
 def beside(name: str, note: str, place: Element, kind: str = "bars") -> Element:
-    """A row: a plot with its name."""
+    """Combine a label and a plot into a row."""
     return make("div", {"class": f"row {kind}"}, make("span", {"class": "who"}, name, " ", make("small", {}, note)), place)

@@ -1,4 +1,4 @@
-"""Draws how the cluster answered in the course of a run: how often, and how fast."""
+"""Draws the throughput and latency charts of a run."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from cluster.overview.words import counted, duration
 
 HEIGHT: Final = 80
 PARTS_MAX: Final = 240
-"""The answers of so many parts of a run are counted, but not of less than a second."""
+"""The maximum number of buckets in the throughput chart. A bucket spans at least one second."""
 SHORTEST_MS: Final = 0.1
-"""Times are known to the millisecond only."""
+"""The lowest latency plotted. Times are rounded to milliseconds, so a latency can be zero."""
 
 
 def rate_chart(calls: Sequence[LiveCall], length: float) -> Element:
-    """How many answers came in each second, and the longest time without one."""
+    """Draw the responses per second, and mark the longest gap between responses."""
     part_s = max(1, math.ceil(length / PARTS_MAX))
     answered = [call for call in calls if end_of(call) in ANSWERED]
     done = rates([call for call in answered if end_of(call) == DONE], part_s)
@@ -37,13 +37,13 @@ def rate_chart(calls: Sequence[LiveCall], length: float) -> Element:
     place = plot(length, HEIGHT, [shape(REFUSED, both), shape(DONE, done)])
     if pause := longest_pause(calls):
         side = "pause late" if pause.began_s > length / 2 else "pause"
-        told = f"no answer for {duration(pause.lasted_s * 1000)}"
+        told = f"no response for {duration(pause.lasted_s * 1000)}"
         place.append(make("span", {"class": side, "style": placed(*pause)}, make("b", {}, told)))
-    return beside("answers per second", f"up to {highest:,.0f}", place, "chart")
+    return beside("responses per second", f"up to {highest:,.0f}", place, "chart")
 
 
 def latency_chart(calls: Sequence[LiveCall], length: float) -> Element:
-    """A dot for each message: when it was sent, and how long it took. The scale is logarithmic."""
+    """Draw a scatter plot of each message's latency against its send time, on a logarithmic scale."""
     took = [math.log10(max((call.ended_s - call.began_s) * 1000, SHORTEST_MS)) for call in calls]
     lowest, highest = min(took) - 0.1, max(took) + 0.1
 
@@ -60,4 +60,4 @@ def latency_chart(calls: Sequence[LiveCall], length: float) -> Element:
     for power in powers:
         told = f"{10 ** (power - 3)} s" if power >= 3 else f"{10**power} ms"
         place.append(make("em", {"style": f"top: max(14px, {y(power) / HEIGHT:.1%})"}, told))
-    return beside("time to the answer", counted(len(calls), "message"), place, "chart")
+    return beside("latency", counted(len(calls), "message"), place, "chart")

@@ -1,4 +1,4 @@
-"""Builds HTML from elements, so that all text is escaped: what a document says can never become markup or a script."""
+"""Builds HTML from elements and escapes all text, so that a document's content can never inject markup or scripts."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Any, Final
 from xml.etree.ElementTree import Element, tostring
 
 _UNSHOWN: Final = re.compile("[\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
-"""Characters that turn the text after them around, and halves of pairs, which no file can hold. They are spelt out."""
+"""Bidirectional control characters, and lone surrogates, which UTF-8 cannot encode. Both are shown as escapes."""
 
 
 def make(tag: str, attributes: dict[str, str] | None = None, *children: Element | str) -> Element:
-    """An element with its children."""
+    """Create an element with its children."""
     element = Element(tag, attributes or {})
     for child in children:
         if isinstance(child, Element):
@@ -25,12 +25,12 @@ def make(tag: str, attributes: dict[str, str] | None = None, *children: Element 
 
 
 def data(name: str, value: Any) -> Element:
-    """Data for the page's script. Without a `<` nothing in it can end the element."""
+    """Embed JSON data for the page's script. `<` is escaped so that the data cannot close the element."""
     text = json.dumps(value, ensure_ascii=False, separators=(",", ":")).replace("<", r"\u003c")
     return make("script", {"type": "application/json", "id": name}, text)
 
 
 def document(root: Element) -> str:
-    """The text of a page."""
+    """Serialize a page."""
     text = tostring(root, encoding="unicode", method="html")
     return "<!doctype html>\n" + _UNSHOWN.sub(lambda found: f"\\u{ord(found[0]):04x}", text)

@@ -1,4 +1,4 @@
-"""What the messages of a run tell about the cluster: how they ended, how long they took, and how long nobody got an answer."""
+"""Statistics about the messages of a run: their outcomes, the response rate, and the longest gap between responses."""
 
 from __future__ import annotations
 
@@ -16,26 +16,26 @@ FAILED: Final = "failed"
 ENDS: Final = {
     DONE: "done",
     REFUSED: "refused by the document",
-    FAILED: "not taken by the cluster",
-    UNKNOWN: "no answer",
+    FAILED: "rejected by the cluster",
+    UNKNOWN: "no response",
 }
-"""How a message can end, in the order of a legend."""
+"""The possible outcomes of a message and their labels, in legend order."""
 ANSWERED: Final = (DONE, REFUSED)
-"""Ends that the document itself has told, so the cluster could commit a command."""
+"""The outcomes that come from the document itself, and so prove that the cluster could commit a command."""
 _FAILURES: Final = {
     name for name, value in vars(errors).items() if isinstance(value, type) and issubclass(value, errors.RetryableError)
 }
 
 
 def end_of(call: LiveCall) -> str:
-    """How a message ended, as one of `ENDS`."""
+    """Classify a message's outcome as a key of `ENDS`."""
     if call.outcome in (DONE, UNKNOWN):
         return call.outcome
     return FAILED if call.outcome in _FAILURES else REFUSED
 
 
 class Pause(NamedTuple):
-    """A time without any answer."""
+    """An interval in which no actor received a response from the document."""
 
     began_s: float
     ended_s: float
@@ -46,7 +46,7 @@ class Pause(NamedTuple):
 
 
 def longest_pause(calls: Sequence[LiveCall]) -> Pause | None:
-    """The longest time between two answers, while actors sent messages. None if nobody sent any."""
+    """Return the longest gap between responses while the actors were active, or None if they sent no messages."""
     if not calls:
         return None
     answers = sorted(call.ended_s for call in calls if end_of(call) in ANSWERED)
@@ -55,6 +55,6 @@ def longest_pause(calls: Sequence[LiveCall]) -> Pause | None:
 
 
 def rates(calls: Sequence[LiveCall], part_s: int) -> list[float]:
-    """How many of these messages ended in a second, for each part of the run that lasts so many seconds."""
+    """Return the completions per second in each bucket of `part_s` seconds."""
     counts = Counter(int(call.ended_s) // part_s for call in calls)
     return [counts[part] / part_s for part in range(max(counts, default=-1) + 1)]

@@ -1,6 +1,7 @@
-"""One time axis for a whole run: what broke and what failed, who led, how fast answers came, and what each actor did.
+"""The timeline of a run: violations, faults, leaders, latencies and each actor's messages on one time axis.
 
-static/report.js looks closer: it changes `--from`, `--span`, and which part each drawing shows. Without it the page shows all.
+static/report.js zooms by changing `--from`, `--span` and the view box of each plot. Without JavaScript, the page shows the
+whole run.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from cluster.chaos.actor import DONE, UNKNOWN, Call
 
 LANES_MAX: Final = 4
 ROOM: Final = 1 / 5
-"""A fault has so much of the axis for its name, if there are lanes enough."""
+"""The fraction of the axis reserved for a fault's label, if there are enough lanes."""
 TOLD_CHARACTERS: Final = 300
 
 
 def timeline(record: LiveRecord) -> list[Element]:
-    """The rows, and the details of their bars for the script."""
-    length = max([record.seconds, *(call.ended_s for call in record.calls), 1.0])  # the last answers may come after the end
+    """Build the rows, and the bar descriptions for the script."""
+    length = max([record.seconds, *(call.ended_s for call in record.calls), 1.0])  # responses can arrive after the end
     cluster = [*_broken(record), *_faults(record.faults, length), *_nodes(record, length), *_handlers(record)]
     actors = [*_actors(record)]
     ticks = make("div", {"class": "plot ticks", "style": f"--height: {bars.HEIGHT}"})
@@ -44,7 +45,7 @@ def timeline(record: LiveRecord) -> list[Element]:
 
 
 def _across(record: LiveRecord, length: float) -> Element:
-    """What lies across all rows: faults as bands, and violations as lines."""
+    """Build the overlay that spans all rows: faults as bands, and violations as lines."""
     spans = [("fault", placed(fault.began_s, _end_of(fault, length))) for fault in record.faults]
     spans += [("broken", placed(broken.at_s, broken.at_s)) for broken in record.violations if broken.at_s is not None]
     return make(
@@ -57,17 +58,17 @@ def _end_of(fault: Fault, length: float) -> float:
 
 
 def _broken(record: LiveRecord) -> Iterator[Row]:
-    """The broken promises whose time is known."""
+    """Yield the row of violations whose time is known."""
     times = [(broken.at_s, f"✕ {broken.position} {broken.check}") for broken in record.violations if broken.at_s is not None]
     if times:
-        yield Row("broken", "", [Bar(at_s, at_s, "broken", told) for at_s, told in sorted(times)], named=True)
+        yield Row("violations", "", [Bar(at_s, at_s, "broken", told) for at_s, told in sorted(times)], named=True)
 
 
 def _faults(faults: Sequence[Fault], length: float) -> Iterator[Row]:
-    """What failed, in a few lanes, so that each fault has room for its name."""
+    """Yield the row of faults, spread over several lanes so that their labels fit."""
     found: list[Bar] = []
     free_s = [0.0] * LANES_MAX
-    """From when on each lane has room."""
+    """The time from which each lane is free."""
     for fault in sorted(faults, key=lambda fault: fault.began_s):
         lane = next((lane for lane in range(LANES_MAX) if free_s[lane] <= fault.began_s), free_s.index(min(free_s)))
         found.append(Bar(fault.began_s, _end_of(fault, length), "fault", fault.what, lane))
@@ -77,7 +78,7 @@ def _faults(faults: Sequence[Fault], length: float) -> Iterator[Row]:
 
 
 def _nodes(record: LiveRecord, length: float) -> Iterator[Row]:
-    """When each node led, and what hit it."""
+    """Yield one row per node, with its leadership periods and the faults that affected it."""
     found: dict[str, list[Bar]] = defaultdict(list)
     for fault in record.faults:
         for node in fault.nodes:
@@ -90,14 +91,14 @@ def _nodes(record: LiveRecord, length: float) -> Iterator[Row]:
 
 
 def _handlers(record: LiveRecord) -> Iterator[Row]:
-    """The alarms and answers of the document."""
+    """Yield the row of the document's alarm and answer handlers."""
     if record.ran:
         found = [Bar(each.at_s, each.at_s, DONE, cut(each.what, TOLD_CHARACTERS)) for each in record.ran]
         yield Row("document", f"{len(found):,}", found)
 
 
 def _actors(record: LiveRecord) -> Iterator[Row]:
-    """What each actor sent."""
+    """Yield one row per actor, with its messages."""
     sent: list[list[Bar]] = [[] for _ in record.actors]
     for call in sorted(record.calls, key=lambda call: call.began_s):
         sent[call.actor].append(Bar(call.began_s, call.ended_s, end_of(call), _told(call, record.actors[call.actor])))
@@ -106,7 +107,7 @@ def _actors(record: LiveRecord) -> Iterator[Row]:
 
 
 def _told(call: LiveCall, who: str) -> str:
-    """A message in one line."""
+    """Describe a message in one line."""
     told = str(Call(who, call.channel, call.parameters, outcome=call.outcome))
     if call.outcome == UNKNOWN:
         told += f", but it {'took effect' if call.applied else 'had no effect'}"

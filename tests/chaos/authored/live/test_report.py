@@ -108,8 +108,8 @@ def test_the_first_thing_on_the_page_is_what_broke() -> None:
 
 
 def test_a_run_in_which_nothing_happened_does_not_look_like_a_success() -> None:
-    assert "so this tells nothing" in page(record(calls=[]))
-    assert "so this tells nothing" not in page(record())
+    assert "inconclusive" in page(record(calls=[]))
+    assert "inconclusive" not in page(record())
 
 
 def test_everything_has_its_place_on_one_axis() -> None:

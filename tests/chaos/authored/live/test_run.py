@@ -80,9 +80,9 @@ async def test_in_a_cluster_that_runs_already_only_what_its_operators_allow_fail
 
         with pytest.raises(InvalidRequest, match=r"n\d does not allow the fault kill: its setting `chaos`"):
             await run(PlannedFault(at_s=0.5, for_s=1, kill="n2"))
-        with pytest.raises(InvalidRequest, match="lets nobody cause 'reset'"):
+        with pytest.raises(InvalidRequest, match="does not support 'reset'"):
             await run(PlannedFault(at_s=0.5, for_s=1, reset="n2"))
-        with pytest.raises(InvalidRequest, match="lasts for 30 s at most: pause n2"):
+        with pytest.raises(InvalidRequest, match="at most 30 s: pause n2"):
             await run(PlannedFault(at_s=2.5, for_s=31, pause="n2"))
         assert await (await RunningCluster.reach(way_of_local(live.local))).allowed() == ["cut", "delay", "pause"]
         record = await run(PlannedFault(at_s=0.2, for_s=0.5, cut="n1 > n3"), PlannedFault(at_s=0.8, for_s=1, pause="n2"))
@@ -147,7 +147,7 @@ def test_a_schedule_is_written_down_and_its_mistakes_are_told(tmp_path: Path) ->
     written.write_text(written.read_text().replace("nodes = 3", "nodes = 0"))
     refused = called(*command, "--schedule", "faults.toml", cwd=tmp_path)
     assert refused.code == 2
-    assert "faults.toml, line 2, nodes: expected a whole number >= 1" in refused.err
+    assert "faults.toml, line 2, nodes: expected an integer >= 1" in refused.err
 
 
 def test_the_guard_kills_also_what_is_paused(tmp_path: Path) -> None:

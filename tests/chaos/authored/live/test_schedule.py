@@ -50,31 +50,31 @@ def test_in_a_cluster_that_runs_already_faults_hit_the_nodes_that_it_has() -> No
         assert read(schedule.to_toml().encode(), nodes) == schedule
         hit |= {end for fault in schedule.faults for end in fault.ends}
     assert hit == {*nodes, "leader"}
-    with pytest.raises(ScheduleInvalid, match="line 5, kill: 'n2' is none of berlin-1, berlin-2,"):
+    with pytest.raises(ScheduleInvalid, match="line 5, kill: 'n2' is not one of berlin-1, berlin-2,"):
         read(WRITTEN.replace('"all"', '"n2"').encode(), nodes)
 
 
 @pytest.mark.parametrize(
     ("right", "wrong", "told"),
     [
-        ("seconds = 60", 'seconds = "60"', "line 1, seconds: expected a number, got a text"),
-        ("nodes = 3", "node = 3", "line 2, node: there is no such field"),
-        ("nodes = 3", "nodes = 8", "line 2, nodes: this machine runs 7 at most"),
-        ("seconds = 60\n", "", "line 1, seconds: it is missing"),
+        ("seconds = 60", 'seconds = "60"', "line 1, seconds: expected a number, got a string"),
+        ("nodes = 3", "node = 3", "line 2, node: unknown field"),
+        ("nodes = 3", "nodes = 8", "line 2, nodes: a local cluster can have at most 7"),
+        ("seconds = 60\n", "", "line 1, seconds: missing"),
         ("for = 3", "for = -3", "line 4, for: expected a number >= 0.0"),
-        ("for = 3", "lasts = 3", "line 4, lasts: there is no such field"),
-        ("at = 40.5, ", "", "line 5, at: it is missing"),
-        ("40.5", "60", "line 5, at: the run is over after 60 seconds"),
-        ('"all"', '"n4"', "line 5, kill: 'n4' is none of n1, n2, n3, leader, all"),
-        (', pause = "leader"', "", "line 4: a fault has one of kill, pause, wipe, cut,"),
-        ('"all" }', '"all", pause = "all" }', "line 5: a fault has one of kill, pause, wipe, cut,"),
-        ("n1 > leader", "n1 > n5", "line 6, cut: 'n5' is none of n1, n2, n3, leader, all"),
-        ("n1 > leader", "n1 > n2 > n3", "line 6, cut: 'n1 > n2 > n3' is more than it can hit"),
-        ('"all"', '"n1 > n2"', "line 5, kill: 'n1 > n2' is more than it can hit"),
-        ('kill = "all"', 'wipe = "all"', "line 5, wipe: only one of 3 nodes or more can lose its store in a run"),
-        ('40.5, for = 2, kill = "all"', '9, wipe = "n1" }, { at = 9, wipe = "n2"', "line 5, wipe: only one of 3"),
-        (", ms = 20", "", "line 7, ms: delay needs it"),
-        ("ms = 20", "ms = 20, kib = 3", "line 7, kib: delay has none"),
+        ("for = 3", "lasts = 3", "line 4, lasts: unknown field"),
+        ("at = 40.5, ", "", "line 5, at: missing"),
+        ("40.5", "60", "line 5, at: must be before the end of the run at 60"),
+        ('"all"', '"n4"', "line 5, kill: 'n4' is not one of n1, n2, n3, leader, all"),
+        (', pause = "leader"', "", "line 4: a fault must have exactly one of kill, pause, wipe, cut,"),
+        ('"all" }', '"all", pause = "all" }', "line 5: a fault must have exactly one of kill, pause, wipe, cut,"),
+        ("n1 > leader", "n1 > n5", "line 6, cut: 'n5' is not one of n1, n2, n3, leader, all"),
+        ("n1 > leader", "n1 > n2 > n3", "line 6, cut: 'n1 > n2 > n3' names too many nodes"),
+        ('"all"', '"n1 > n2"', "line 5, kill: 'n1 > n2' names too many nodes"),
+        ('kill = "all"', 'wipe = "all"', "line 5, wipe: a run can wipe only one node, and needs at least 3"),
+        ('40.5, for = 2, kill = "all"', '9, wipe = "n1" }, { at = 9, wipe = "n2"', "line 5, wipe: a run can wipe only one"),
+        (", ms = 20", "", "line 7, ms: required for delay"),
+        ("ms = 20", "ms = 20, kib = 3", "line 7, kib: not allowed for delay"),
         ("ms = 20", "ms = 0", "line 7, ms: expected a number >= 1.0"),
         ("ms = 20", "ms = 1e12", "line 7, ms: expected a number <= 60000.0"),
     ],
@@ -86,15 +86,15 @@ def test_a_mistake_is_told_with_its_line_and_field(right: str, wrong: str, told:
 
 
 def test_what_is_no_toml_is_told_with_its_line() -> None:
-    with pytest.raises(ScheduleInvalid, match=r"not TOML: .* line 4"):
+    with pytest.raises(ScheduleInvalid, match=r"invalid TOML: .* line 4"):
         read(WRITTEN.replace("for = 3", "for = ").encode())
-    with pytest.raises(ScheduleInvalid, match="line 2: it is neither UTF-8 nor UTF-16"):
+    with pytest.raises(ScheduleInvalid, match="line 2: the file is not valid UTF-8 or UTF-16"):
         read(b"seconds = 3\n# caf\xe9\n")
 
 
 def test_faults_may_be_tables_of_their_own() -> None:
     text = 'seconds = 9\n# { no fault }\n[[faults]]\nat = 1\nkill = "n1"\n\n[[faults]]\nat = 2\nkill = "n9"\n'
-    with pytest.raises(ScheduleInvalid, match="line 9, kill: 'n9' is none of"):
+    with pytest.raises(ScheduleInvalid, match="line 9, kill: 'n9' is not one of"):
         read(text.encode())
 
 

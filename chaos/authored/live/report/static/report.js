@@ -122,7 +122,7 @@ plots.forEach((row, place) => {
 });
 
 const tools = document.querySelector(".tools");
-const views = { "closer": () => look(from + span / 4, span / 2), "wider": () => look(from - span / 2, span * 2), "earlier": () => look(from - span / 2, span), "later": () => look(from + span / 2, span), "whole run": () => look(0, whole) };
+const views = { "zoom in": () => look(from + span / 4, span / 2), "zoom out": () => look(from - span / 2, span * 2), "earlier": () => look(from - span / 2, span), "later": () => look(from + span / 2, span), "whole run": () => look(0, whole) };
 for (const [name, view] of Object.entries(views)) added(tools, "button", "", name).addEventListener("click", view);
-added(tools, "span", "quiet", "Drag across the chart to look closer. The arrow keys go from message to message.");
+added(tools, "span", "quiet", "Drag across the chart to zoom in. Use the arrow keys to step through messages.");
 new ResizeObserver(() => look(from, span)).observe(ticks);
