@@ -1,5 +1,5 @@
-"""Document types that work, each to be read in a minute.
+"""Complete example document types, each short enough to read in a minute.
 
-counter, text, chat, tictactoe, poll, cards, auction, dice, assistant, visitors, album, cursors, lobby,
-profiles, inventory, shop, article, leaderboard, market, expense, trip, tricks.
+counter, text, chat, tictactoe, poll, cards, auction, dice, assistant, visitors, album, cursors, lobby, profiles, inventory,
+shop, article, leaderboard, market, expense, trip, tricks.
 """

@@ -1,14 +1,14 @@
-"""An album of pictures: everybody sees those that are open, and their own. The bytes are given to whoever sees the picture."""
+"""A photo album with blobs. Viewers see public photos and their own, and can download only the photos that they see."""
 
 from moot import Blob, Command, Document, Principal, Record, Refused, Table, anyone, field, on, read
 
 
 class NotYours(Refused):
-    """Only who hung a picture may open it or take it down."""
+    """Only the owner of a photo may publish or remove it."""
 
 
 class Photo(Record):
-    """A picture on the wall. picture: its bytes are the document's; views show their hash."""
+    """A photo in the album. The document stores the bytes of `picture`; views contain its hash."""
 
     owner: Principal
     picture: Blob
@@ -17,13 +17,13 @@ class Photo(Record):
 
 
 class Album(Document, version=1, on_missing="create"):
-    """Pictures that their owners open to everybody, or keep to themselves."""
+    """An album in which each photo is private until its owner publishes it."""
 
     gate = anyone
 
     @read.policy
     def may_see(self, photo: Photo, who: Principal) -> bool:
-        """Whether a viewer sees the picture, and may have its bytes."""
+        """Whether a viewer may see the photo and download its bytes."""
         return photo.open or who == photo.owner
 
     cover: Blob | None = field.public(None)
@@ -31,13 +31,13 @@ class Album(Document, version=1, on_missing="create"):
 
     @on.message
     def hang(self, ctx: Command, picture: Blob, caption: str = "") -> str:
-        """Hang a picture that only its owner sees; answers its hash."""
+        """Add a private photo, and return its hash."""
         self.photos.put(Photo(ctx.sender, picture, caption))
         return picture.hash
 
     @on.message
     def show(self, ctx: Command, hash: str, cover: bool = False) -> None:
-        """Open one's pictures of this hash to everybody, and perhaps make it the cover."""
+        """Publish the sender's photos with this hash, and optionally use the picture as the cover."""
         for photo in self.own(ctx, hash):
             photo.open = True
             if cover:
@@ -45,18 +45,18 @@ class Album(Document, version=1, on_missing="create"):
 
     @on.message
     def take_down(self, ctx: Command, hash: str) -> None:
-        """Take one's pictures of this hash down; what nobody shows any more is forgotten."""
+        """Remove the sender's photos with this hash. A blob is deleted once nothing refers to it."""
         for photo in self.own(ctx, hash):
             self.photos.remove(photo)
 
     @on.message
     def write(self, ctx: Command, text: str) -> Blob:
-        """Make a cover of words."""
+        """Replace the cover with a plain-text blob."""
         self.cover = Blob(text.encode(), "text/plain")
         return self.cover
 
     def own(self, ctx: Command, hash: str) -> list[Photo]:
-        """The sender's pictures of this hash."""
+        """Return the sender's photos with this hash."""
         found = [photo for photo in self.photos if photo.picture.hash == hash and photo.owner == ctx.sender]
         if not found:
             raise NotYours()

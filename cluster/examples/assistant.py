@@ -1,9 +1,9 @@
-"""A conversation with an assistant: a document asks a worker, and the worker streams what it has to say into the document.
+"""A conversation with an assistant: the document asks a worker, which streams its reply into the document.
 
-The worker is any client that is signed in as the assistant. It takes asks from `client.asks("assistant")`, sends the reply
-piece by piece through `stream`, and answers the ask when it is done. If it dies, somebody else is handed the same ask and
-begins the reply anew; if nobody answers in time, the document says so. What a piece is, and where it comes from, is the
-worker's business.
+The worker is any client that is signed in as the assistant. It receives asks from `client.asks("assistant")`, sends the reply
+in chunks through `stream`, and answers the ask when it is done. If it crashes, another worker receives the same ask and
+restarts the reply. If no worker answers in time, the document shows a timeout notice. How the reply is generated and chunked is
+up to the worker.
 """
 
 from datetime import timedelta
@@ -23,7 +23,7 @@ class Stale(Refused):
 
 
 class Turn(Record):
-    """One line of the conversation."""
+    """One message in the conversation. `done` is false while a reply is being streamed."""
 
     who: Principal
     text: str
@@ -31,7 +31,7 @@ class Turn(Record):
 
 
 class Question(Record):
-    """What the worker is asked."""
+    """The request that the assistant's worker receives: the number of the reply to write, and the user's prompt."""
 
     reply: int
     prompt: str
@@ -72,7 +72,7 @@ class Conversation(Document, version=1):
 
     @on.message
     def stream(self, ctx: Command, reply: int, at: int, text: str) -> None:
-        """A piece of the reply, at this place of its text: a worker that begins anew writes over what another one wrote."""
+        """Write a chunk of the reply at offset `at`. A worker that restarts the reply overwrites the earlier text."""
         if ctx.sender != self.assistant or not self.ask or reply != self.reply:
             raise Stale()
         turn = self.turns[-1]
@@ -80,7 +80,7 @@ class Conversation(Document, version=1):
 
     @on.message(allow=is_owner)
     def stop(self, ctx: Command) -> None:
-        """The owner has heard enough."""
+        """Cancel the reply in progress."""
         if self.ask:
             ctx.cancel(self.ask)
             self.end("")
@@ -98,7 +98,7 @@ class Conversation(Document, version=1):
 
     @on.alarm
     def forget(self, ctx: Command) -> None:
-        """A month after the last word."""
+        """Clear the conversation 30 days after the owner's last message."""
         self.turns.clear()
 
     @on.delete

@@ -1,4 +1,4 @@
-"""A sealed-bid auction: bids are secret until the clock opens them; then a worker charges the winner."""
+"""A sealed-bid auction. Bids are secret until an alarm closes the auction; then a worker charges the winner."""
 
 from datetime import timedelta
 
@@ -6,11 +6,15 @@ from moot import Command, Document, Maybe, Principal, Record, Refused, Table, fi
 
 
 class Bid(Record):
+    """One bidder's offer, in cents."""
+
     bidder: Principal
     cents: int
 
 
 class Sale(Record):
+    """The exported summary of an auction. The price is zero until it closes."""
+
     title: str
     closed: bool
     cents: int
@@ -21,7 +25,7 @@ class Closed(Refused):
 
 
 class Auction(Document, version=1):
-    """One thing for sale. Whoever opens the auction sells it."""
+    """An auction of one item. Its creator is the seller."""
 
     @read.policy
     def may_see(self, bid: Bid, who: Principal) -> bool:

@@ -1,4 +1,4 @@
-"""Crazy Eights for two to six: everybody sees the table, nobody sees another's hand, and who is out of cards first wins."""
+"""Crazy Eights for two to six players. The table is public and hands are private. The first player with no cards wins."""
 
 from typing import Literal
 
@@ -12,21 +12,27 @@ SEATS = 6
 
 
 class Card(Record):
+    """A playing card."""
+
     rank: str
     suit: Suit
 
 
 class Held(Record):
+    """A card in a player's hand."""
+
     owner: Principal
     card: Card
 
 
 class Won(Record):
+    """The exported result of a finished game."""
+
     winner: Principal
 
 
 class NotNow(Refused):
-    """The game has not begun, or has begun already, or is over."""
+    """This action is not allowed at this stage of the game."""
 
 
 class NotYourTurn(Refused):
@@ -38,11 +44,11 @@ class NoSuchCard(Refused):
 
 
 class DoesNotFit(Refused):
-    """A card fits by rank or suit; an eight always fits."""
+    """The card must match the rank or the suit, or be an eight."""
 
 
 class Cards(Document, version=1):
-    """One game. Who creates it has the first seat."""
+    """One game of Crazy Eights. Its creator takes the first seat."""
 
     gate = anyone
 
@@ -83,7 +89,7 @@ class Cards(Document, version=1):
 
     @on.message
     def play(self, ctx: Command, rank: str, suit: Suit, call: Suit | None = None) -> None:
-        """Lay a card on the table; with an eight, `call` the suit that goes on."""
+        """Play a card. With an eight, `call` names the suit that the next player must follow."""
         self.must_have_the_turn(ctx)
         held = next((held for held in self.hands if held.owner == ctx.sender and held.card == Card(rank, suit)), None)
         if held is None:
@@ -99,7 +105,10 @@ class Cards(Document, version=1):
 
     @on.message
     def draw(self, ctx: Command) -> None:
-        """Take a card instead of playing one. Played cards become the next stock; when there are none this is a pass."""
+        """Draw a card instead of playing.
+
+        An empty stock is refilled from the played cards; if there are none, this is a pass.
+        """
         self.must_have_the_turn(ctx)
         if not self.stock:
             out = [self.top, *(held.card for held in self.hands)]
@@ -117,7 +126,7 @@ class Cards(Document, version=1):
 
     @read.view
     def counts(self) -> dict[Principal, int]:
-        """How many cards each player holds."""
+        """The number of cards that each player holds."""
         counts = dict.fromkeys(self.players, 0)
         for held in self.hands:
             counts[held.owner] += 1
@@ -129,7 +138,7 @@ class Cards(Document, version=1):
 
 
 class Winners(Aggregate, source=Cards.won):
-    """How many games each player has won."""
+    """An aggregate that counts the games that each player has won."""
 
     gate = anyone
 

@@ -1,17 +1,17 @@
-"""A text with the cursors of those who look at it: the text is state, the cursors are there while their connections are."""
+"""A shared text with live cursors. The text is durable state; a cursor is presence, and lasts as long as its connection."""
 
 from moot import Command, Document, Presence, Record, Text, anyone, field, on
 
 
 class Cursor(Record):
-    """Where somebody is in the text, and how much of it is selected. Offsets are Unicode code points."""
+    """A user's position in the text and the length of their selection, in Unicode code points."""
 
     at: int
     selected: int = 0
 
 
 class Splice(Record):
-    """Delete `delete` characters at `at`, then insert `insert` there."""
+    """A text edit that deletes `delete` characters at offset `at`, and then inserts `insert` there."""
 
     at: int
     delete: int = 0
@@ -19,7 +19,7 @@ class Splice(Record):
 
 
 class Page(Document, version=1, on_missing="create"):
-    """A page that is there when somebody opens it."""
+    """A shared text with its viewers' cursors. It is created on first use."""
 
     gate = anyone
 
@@ -28,7 +28,7 @@ class Page(Document, version=1, on_missing="create"):
 
     @on.message
     def edit(self, ctx: Command, patches: list[Splice], base: int | None = None) -> int:
-        """Apply splices, each an edit of what the one before it left. base: the index of the text that they mean."""
+        """Apply splices in order and return the new length. `base` is the index of the state that the client edited."""
         if base is None:
             for patch in patches:
                 self.body.splice(patch.at, patch.delete, patch.insert)

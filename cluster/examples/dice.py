@@ -1,4 +1,6 @@
-"""A table with dice: everybody hears a roll as it falls, one behind the screen is heard by its roller alone; sixes stay."""
+"""A dice table that uses events. A public roll is sent to all viewers, and a hidden one only to its roller. Only sixes are
+stored.
+"""
 
 from moot import Command, Document, Event, Principal, anyone, field, on, read
 
@@ -6,14 +8,14 @@ SIDES = 6
 
 
 class Rolled(Event):
-    """A die has fallen."""
+    """An event that reports one roll of a die."""
 
     by: Principal
     face: int
 
 
 class Dice(Document, version=1):
-    """A table that anybody may sit at."""
+    """A dice table that is open to all users, and counts each user's sixes."""
 
     gate = anyone
 
@@ -25,7 +27,7 @@ class Dice(Document, version=1):
 
     @on.message
     def roll(self, ctx: Command) -> None:
-        """Roll in the open."""
+        """Roll publicly."""
         rolled = Rolled(ctx.sender, ctx.random.integer(1, SIDES))
         ctx.emit(rolled)
         if rolled.face == SIDES:
@@ -33,5 +35,5 @@ class Dice(Document, version=1):
 
     @on.message
     def roll_hidden(self, ctx: Command) -> None:
-        """Roll behind the screen: it counts for nothing."""
+        """Roll privately. The result is not counted."""
         ctx.emit(Rolled(ctx.sender, ctx.random.integer(1, SIDES)), to=self.is_theirs)

@@ -1,4 +1,4 @@
-"""An expense that somebody has to approve: the manager has a week, then the deputy, and both are reminded every other day."""
+"""An expense approval flow. The manager has a week to decide, and then the deputy does. Reminders fire every two days."""
 
 from datetime import timedelta
 from typing import NoReturn
@@ -7,14 +7,14 @@ from moot import Command, Document, Principal, Record, anyone, field, on
 
 
 class Approve(Record):
-    """What the page of a manager shows."""
+    """The approval request that a manager or deputy receives."""
 
     purpose: str
     euros: int
 
 
 class Expense(Document, version=1):
-    """One expense. `status` says who decides now, or what was decided."""
+    """One expense claim. `status` shows the current approver or the final decision."""
 
     gate = anyone
 
@@ -38,4 +38,4 @@ class Expense(Document, version=1):
     async def remind(self, ctx: Command) -> NoReturn:
         while True:
             await ctx.sleep(timedelta(days=2))
-            self.reminders += 1  # pages that follow the document show it
+            self.reminders += 1  # viewers of the document see the reminder

@@ -1,7 +1,7 @@
-"""An inventory with escrow: a thing that is given away is in no inventory until the other one has taken it. If that does not
-take it, it comes back.
+"""An inventory with escrow. A transferred item stays in escrow until the recipient accepts it, and is returned if the transfer
+fails.
 
-Deploy it with `moot space deploy inventories inventory.py`. Each inventory has its owner's name as its key.
+Deploy it with `moot space deploy inventories inventory.py`. The key of each inventory is its owner's name.
 """
 
 from moot import Command, Document, Maybe, Principal, Refused, anyone, field, on, read
@@ -10,15 +10,15 @@ ROOM = 20
 
 
 class Full(Refused):
-    """There is no room for another thing."""
+    """The inventory is full."""
 
 
 class NotHere(Refused):
-    """There is no such thing here."""
+    """This item is not in the inventory."""
 
 
 class Inventory(Document, space="inventories"):
-    """The things of one person."""
+    """The items that one person owns, and those in transit to other inventories."""
 
     gate = anyone
 

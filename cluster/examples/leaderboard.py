@@ -1,6 +1,6 @@
-"""A game of five dice, and a leaderboard over the games of everybody.
+"""A game of five dice, and a leaderboard that aggregates all games.
 
-Deploy it as the space `games`. `moot space aggregate games Leaderboard` shows who leads.
+Deploy it as the space `games`. `moot space aggregate games Leaderboard` shows the ranking.
 """
 
 from moot import Aggregate, Command, Document, Principal, Record, Refused, anyone, field, measure, on, read
@@ -9,16 +9,18 @@ DICE = 5
 
 
 class Over(Refused):
-    """All dice are thrown."""
+    """All dice have been thrown."""
 
 
 class Result(Record):
+    """The exported score of a finished game."""
+
     player: Principal
     points: int
 
 
 class Game(Document, space="games"):
-    """One player throws, everybody may watch."""
+    """A single-player dice game that any user may watch."""
 
     gate = anyone
 
@@ -42,11 +44,13 @@ class Game(Document, space="games"):
 
     @read.export
     def result(self) -> Result | None:
-        """A game counts when it is over."""
+        """Export the result once the game is over."""
         return Result(self.player, sum(self.thrown)) if len(self.thrown) == DICE else None
 
 
 class Leaderboard(Aggregate, source=Game.result):
+    """An aggregate of all finished games: their count, the top ten scores, and the games per player."""
+
     gate = anyone
 
     games = measure.count()

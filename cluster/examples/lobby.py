@@ -1,21 +1,21 @@
-"""A lobby with few seats: whoever watches has one, and whoever is gone has left it."""
+"""A lobby with a limited number of seats. A viewer takes a seat when it connects, and frees the seat when it disconnects."""
 
 from moot import Command, Document, Principal, Record, Refused, Table, anyone, field, on, read
 
 
 class Full(Refused):
-    """There is no seat left."""
+    """All seats are taken."""
 
 
 class Seat(Record):
-    """Taken by one connection: somebody who has two windows open has two."""
+    """A lobby seat that one connection occupies. A user with two open windows occupies two seats."""
 
     connection: str
     who: Principal
 
 
 class Lobby(Document, version=1):
-    """Seats are state, so they outlive leaders; nobody has to remember to leave."""
+    """A lobby that seats its viewers. Seats are durable state, so they survive a failover, and are freed on disconnect."""
 
     gate = anyone
 
@@ -28,19 +28,19 @@ class Lobby(Document, version=1):
 
     @on.connect
     def arrive(self, ctx: Command) -> None:
-        """Whoever begins to watch. A refusal refuses the watch."""
+        """Seat a new viewer. A refusal here rejects the watch."""
         if len(self.seats) >= self.size:
             raise Full()
         self.seats.put(Seat(ctx.cause, ctx.sender))
 
     @on.disconnect
     def leave(self, ctx: Command) -> None:
-        """Whoever is gone: left, lost its connection, or its node died."""
+        """Free the seat of a viewer that has left, lost its connection, or lost its node."""
         self.seats.discard(ctx.cause)
 
     @on.message
     def resize(self, ctx: Command, size: int) -> None:
-        """Nobody is sent away."""
+        """Change the number of seats. Viewers that are already seated keep their seats."""
         self.size = size
 
     @read.view

@@ -1,6 +1,6 @@
-"""A market of auctions: they are listed by price or by title, and everybody finds the ones on which they have bid.
+"""A market of auctions, indexed by price and by title. Each user can also list the auctions in which they have bid.
 
-Deploy it as the space `auctions`. `moot space find auctions Market.listed closed=false` shows what is for sale.
+Deploy it as the space `auctions`. `moot space find auctions Market.listed closed=false` lists the open auctions.
 """
 
 from datetime import timedelta
@@ -9,17 +9,21 @@ from moot import Aggregate, Command, Document, Principal, Record, Refused, anyon
 
 
 class Sale(Record):
+    """The exported summary of an auction, from which the market builds its indexes."""
+
     title: str
     closed: bool
     cents: int
-    bidders: list[Principal] = field.private()  # nobody is shown who else has bid
+    bidders: list[Principal] = field.private()  # hidden from query results
 
 
 class Outbid(Refused):
-    """Somebody has offered as much, or the auction is over."""
+    """The bid must exceed the current one, and the auction must be open."""
 
 
 class Auction(Document, space="auctions"):
+    """An open-bid auction that closes after a fixed time."""
+
     gate = anyone
 
     title: str = field.public()
@@ -37,7 +41,7 @@ class Auction(Document, space="auctions"):
         if self.closed or cents <= self.cents:
             raise Outbid()
         self.cents = cents
-        self.bidders = [ctx.sender, *(who for who in self.bidders if who != ctx.sender)][:50]  # an export has at most 4 KiB
+        self.bidders = [ctx.sender, *(who for who in self.bidders if who != ctx.sender)][:50]  # an export is limited to 4 KiB
 
     @on.alarm
     def close(self, ctx: Command) -> None:
@@ -49,6 +53,8 @@ class Auction(Document, space="auctions"):
 
 
 class Market(Aggregate, source=Auction.sale):
+    """An aggregate that indexes all auctions by price, by title and by bidder."""
+
     gate = anyone
 
     listed = measure.index("closed", "cents")

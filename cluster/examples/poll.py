@@ -1,10 +1,10 @@
-"""A poll: one vote each, which may be changed until it is closed; who chose what stays secret for good."""
+"""A secret ballot. Each user has one vote and may change it until the poll closes. Individual votes are never revealed."""
 
 from moot import Command, Document, Principal, Refused, anyone, field, on, read
 
 
 class Closed(Refused):
-    """The poll takes no more votes."""
+    """The poll is closed."""
 
 
 class NoSuchOption(Refused):
@@ -12,11 +12,11 @@ class NoSuchOption(Refused):
 
 
 class NotYours(Refused):
-    """Only who opened the poll may close it."""
+    """Only the creator of the poll may close it."""
 
 
 class Poll(Document, version=1):
-    """A question and its options. While it is open everybody sees how many have voted, afterwards also how."""
+    """A poll with one question. Viewers see the number of voters while it is open, and the totals after it closes."""
 
     gate = anyone
 
@@ -62,5 +62,5 @@ class Poll(Document, version=1):
 
     @read.view
     def mine(self, who: Principal) -> str:
-        """What this viewer has voted for."""
+        """The option that this viewer voted for."""
         return self.votes.get(who, "")

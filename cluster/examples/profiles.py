@@ -1,5 +1,6 @@
-"""Profiles, and a chat that shows the present profile of each member: who changes a name changes it in every chat. Pages of all
-other documents follow `People`.
+"""User profiles, and a chat that links to its members' profiles, so that a name change appears in every chat.
+
+The pages of any other document can watch the aggregate `People` instead.
 
 Deploy it twice: `profiles.py:Profile` as the space `profiles`, and `profiles.py:Room` under any name.
 """
@@ -8,20 +9,22 @@ from moot import Aggregate, Blob, Command, Document, Principal, Record, anyone, 
 
 
 class Card(Record):
-    """What others see of a person."""
+    """The summary of a profile that is exported to chat rooms."""
 
     owner: Principal
     name: str
 
 
 class Person(Record):
+    """The summary of a profile that is exported to the aggregate `People`."""
+
     owner: Principal
     name: str
     picture: Blob | None
 
 
 class Profile(Document, space="profiles", on_missing="create"):
-    """One person, at a key like `ann@acme`."""
+    """One user's profile. Its key is the user's principal, such as `ann@acme`."""
 
     gate = anyone
 
@@ -55,7 +58,7 @@ class Profile(Document, space="profiles", on_missing="create"):
 
 
 class People(Aggregate, source=Profile.person):
-    """All profiles."""
+    """An aggregate that lists all profiles by owner."""
 
     gate = anyone
 
@@ -63,6 +66,8 @@ class People(Aggregate, source=Profile.person):
 
 
 class Room(Document):
+    """A chat room that shows each member's current name through links to their profiles."""
+
     gate = anyone
 
     lines: list[str] = field.public()
@@ -77,6 +82,6 @@ class Room(Document):
 
     @read.view
     def names(self) -> dict[str, str]:
-        """Anybody can create a document at any key, so a card counts only if it is the member's own."""
+        """The members' names. Any user can create a profile at any key, so a card is used only if the member owns it."""
         cards = {member: card.value for member, card in self.cards.items()}
         return {member: card.name for member, card in cards.items() if card is not None and str(card.owner) == member}

@@ -1,13 +1,13 @@
-"""A shop of three small services: an order takes something from the stock, and then appears on the page of its customer.
+"""A shop of three small services: an order reserves stock, and then appears on its customer's page.
 
-Deploy each class as a space of its own: `shop.py:Order` as `orders`, `shop.py:Stock` as `stock`, and `shop.py:Page` as `pages`.
+Deploy each class as its own space: `shop.py:Order` as `orders`, `shop.py:Stock` as `stock`, and `shop.py:Page` as `pages`.
 """
 
 from moot import Command, Document, Maybe, Principal, Refused, anyone, field, on, read
 
 
 class SoldOut(Refused):
-    """There is not enough of it."""
+    """There is not enough stock."""
 
 
 @read.policy
@@ -16,7 +16,7 @@ def is_order(self: Document, who: Principal) -> bool:
 
 
 class Stock(Document, space="stock"):
-    """What is left of one product, at the key of its name."""
+    """The remaining stock of one product. Its key is the product's name."""
 
     gate = anyone
 
@@ -34,7 +34,7 @@ class Stock(Document, space="stock"):
 
 
 class Page(Document, space="pages", on_missing="create"):
-    """What has become of the orders of one customer, at the key of their name."""
+    """The status of one customer's orders. Its key is the customer's principal."""
 
     gate = anyone
 
@@ -56,7 +56,7 @@ class Page(Document, space="pages", on_missing="create"):
 
 
 class Order(Document, space="orders"):
-    """One order. Its customer chooses the key, so that an order which is sent again is still one."""
+    """One order. The customer chooses its key, so that a retry cannot create a duplicate."""
 
     gate = anyone
 

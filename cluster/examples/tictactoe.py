@@ -1,4 +1,4 @@
-"""Tic-tac-toe: who creates the game plays X, who joins it plays O, everybody may watch."""
+"""Tic-tac-toe. The creator plays X, the user who joins plays O, and any user may watch."""
 
 from typing import Literal
 
@@ -12,7 +12,7 @@ class NotYourTurn(Refused):
 
 
 class NotAPlayer(Refused):
-    """You only watch this game."""
+    """You are not a player in this game."""
 
 
 class SeatTaken(Refused):
@@ -20,7 +20,7 @@ class SeatTaken(Refused):
 
 
 class CellTaken(Refused):
-    """Somebody has marked this cell, or there is none of this number."""
+    """This cell is already marked or does not exist."""
 
 
 class GameOver(Refused):
@@ -28,7 +28,7 @@ class GameOver(Refused):
 
 
 class Game(Document, version=1):
-    """One game. Cells are numbered 0 to 8, row by row."""
+    """One game of tic-tac-toe. Cells are numbered 0 to 8, row by row."""
 
     gate = anyone
 
@@ -62,7 +62,7 @@ class Game(Document, version=1):
 
     @read.view
     def winner(self) -> Literal["X", "O", ""]:
-        """Who has three in a line, or nobody."""
+        """The mark that has three in a row, or an empty string."""
         for a, b, c in LINES:
             if self.board[a] and self.board[a] == self.board[b] == self.board[c]:
                 return self.board[a]

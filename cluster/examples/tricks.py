@@ -1,4 +1,4 @@
-"""A card game as one loop. In each round somebody says whether the highest or the lowest card wins, and all play at once."""
+"""A card game written as one flow. In each round, a player chooses whether high or low wins, and all play simultaneously."""
 
 import enum
 from datetime import timedelta
@@ -10,20 +10,20 @@ SEATS = 3
 
 
 class Goal(enum.Enum):
-    """The card that wins a round."""
+    """Whether the highest or the lowest card wins a round."""
 
     HIGHEST = "highest"
     LOWEST = "lowest"
 
 
 class Name(Record):
-    """Asks for the goal of a round."""
+    """The request that asks a player to choose the goal of a round."""
 
     round: int
 
 
 class Play(Record):
-    """Asks for a card."""
+    """The request that asks a player to play a card."""
 
     goal: Goal
 
@@ -33,16 +33,18 @@ class NotYours(Refused):
 
 
 class Full(Refused):
-    """The game has begun."""
+    """The game is full, or you already have a seat."""
 
 
 class Hand(Record):
+    """The cards that one player holds."""
+
     owner: Principal
     cards: list[int]
 
 
 class Tricks(Document, version=1):
-    """One game. It begins when the last seat is taken."""
+    """One trick-taking card game. It starts when the last seat is taken."""
 
     gate = anyone
 
@@ -79,11 +81,11 @@ class Tricks(Document, version=1):
         self.winner = max(players, key=lambda each: self.tricks[each])
 
     async def choose(self, ctx: Command, player: Principal) -> int:
-        """The card that a player plays: the lowest one if they do not answer."""
+        """Ask a player for a card. Their lowest card is played if they do not answer in time."""
         hand = self.hands[player]
         answer = await ctx.ask(player, Play(self.goal), int, within=timedelta(minutes=2))
         card = answer.get(hand.cards[0])
         if card not in hand.cards:
-            raise NotYours()  # the player is told, and the question stays open
+            raise NotYours()  # the player receives the refusal, and the ask stays open
         hand.cards.remove(card)
         return card

@@ -1,7 +1,8 @@
-"""A trip: pay, take a seat on the train, and give the money back if there is none or the traveller changes their mind.
+"""A trip booking as a saga: charge the traveller, reserve a train seat, and refund if the train is full or the traveller
+cancels.
 
-Deploy each class as a space of its own: `trip.py:Trip` as `trips`, and `trip.py:Train` as `trains`. A worker that is
-`payments@acme` answers what is asked of it.
+Deploy each class as its own space: `trip.py:Trip` as `trips`, and `trip.py:Train` as `trains`. A worker that is signed in as
+`payments@acme` answers the payment requests.
 """
 
 from datetime import timedelta
@@ -13,13 +14,15 @@ MINUTE = timedelta(minutes=1)
 
 
 class Charge(Record):
-    """Asks for a payment. The answer is its receipt, or an empty text if the card was declined."""
+    """A payment request. The answer is the receipt, or an empty string if the card was declined."""
 
     cents: int
     attempt: int
 
 
 class Refund(Record):
+    """A request to refund the payment with this receipt."""
+
     receipt: str
 
 
@@ -33,7 +36,7 @@ def is_trip(self: Document, who: Principal) -> bool:
 
 
 class Train(Document, space="trains"):
-    """The seats of one train, at the key of its name."""
+    """The seat reservations of one train. Its key is the train's name."""
 
     gate = anyone
 
@@ -53,7 +56,7 @@ class Train(Document, space="trains"):
 
 
 class Trip(Document, space="trips"):
-    """One trip of one traveller, who may call it off between the payment and the reservation."""
+    """One traveller's booking, which they may cancel between the payment and the reservation."""
 
     gate = anyone
 
@@ -90,7 +93,7 @@ class Trip(Document, space="trips"):
             self.status = "refunded"
 
     async def pay(self, ctx: Command, cents: int) -> str:
-        """The receipt. After each attempt that nobody answers, it waits twice as long."""
+        """Charge the traveller and return the receipt. Unanswered attempts are retried with exponential backoff."""
         pause = MINUTE
         while self.attempts < 4:
             self.attempts += 1

@@ -1,6 +1,6 @@
-"""A visitors' book that is a web site: a page with a form, a feed, files of its own, and a hook for deliveries from elsewhere.
+"""A guest book as a website: an HTML page with a form, a JSON feed, static files, and a webhook for deliveries.
 
-The page is at /visitors/KEY/ of any node that serves HTTP; whoever comes to a new key opens that book.
+The page is at /visitors/KEY/ on any node that serves HTTP. Visiting a new key creates that book.
 """
 
 from __future__ import annotations
@@ -34,20 +34,22 @@ class Closed(Refused):
 
 
 class Entry(Record):
+    """One entry in the guest book."""
+
     author: Principal
     text: str
     day: str
 
 
 class Delivery(Record):
-    """What a delivery service tells the hook."""
+    """The payload that a delivery service posts to the webhook."""
 
     parcel: str
     weight_grams: int = 0
 
 
 class Visitors(Document, on_missing="create"):
-    """Entries that everybody may read and write."""
+    """A guest book that any visitor may read and sign."""
 
     gate = anyone
 
@@ -62,7 +64,7 @@ class Visitors(Document, on_missing="create"):
 
     @read.http("/")
     def page(self, who: Principal) -> Response:
-        """The book as a page."""
+        """Render the book as an HTML page."""
         rows = "".join(
             f"<li><b>{escape(str(entry.author))}</b> <time>{entry.day}</time><p>{escape(entry.text)}</p></li>"
             for entry in self.entries.latest(ENTRIES_SHOWN)
@@ -72,12 +74,12 @@ class Visitors(Document, on_missing="create"):
 
     @read.http("/feed")
     def feed(self) -> list[Entry]:
-        """The entries as JSON, the newest last."""
+        """Return the latest entries as JSON, newest last."""
         return list(self.entries.latest(ENTRIES_SHOWN))
 
     @on.http("/sign")
     def sign(self, ctx: Command, request: Request) -> Response:
-        """The form of the page."""
+        """Handle the submission of the page's form."""
         text = request.form().get("text", "").strip()
         if not 1 <= len(text) <= TEXT_CHARACTERS_MAX:
             raise BadRequest(f"an entry has 1 to {TEXT_CHARACTERS_MAX} characters")
@@ -88,19 +90,19 @@ class Visitors(Document, on_missing="create"):
 
     @on.http("/parcels")
     def delivered(self, ctx: Command, request: Request) -> int:
-        """A webhook: a parcel has come. Answers how many there are."""
+        """Record a delivered parcel (a webhook), and return the number of parcels."""
         delivery = request.json(Delivery)
         self.parcels[delivery.parcel] = delivery.weight_grams
         return len(self.parcels)
 
     @on.http("/parcels/{parcel}", method="DELETE")
     def collected(self, ctx: Command, parcel: str) -> None:
-        """A parcel was collected."""
+        """Remove a parcel that was collected."""
         self.parcels.pop(parcel, None)
 
     @on.message
     def close(self, ctx: Command) -> None:
-        """The owner closes the book."""
+        """Close the book, if the sender is its owner."""
         if ctx.sender == self.owner:
             self.closed = True
 
