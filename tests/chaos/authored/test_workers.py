@@ -166,7 +166,7 @@ def test_what_no_function_takes_is_a_mistake_and_so_is_an_answer_that_no_handler
     class Vague(Sale):
         workers = (vague, pack)
 
-    for test, why in ((Half, "no @worker function"), (Vague, "the answer")):
+    for test, why in ((Half, "no @worker function"), (Vague, "invalid answer")):
         failure = runner(read_declaration(test), 1)
         assert failure is not None
         assert failure.check == f"worker {PAYMENTS}"
