@@ -5,7 +5,7 @@ all of them must. An earlier point in time is restored too, where each document 
 position.
 
 In half of these runs, one machine outlives the others. An operator recovers it from quorum loss, and it continues to archive a
-new log lineage for each shard (`cluster.archive.logs`). If it was down for a while, it catches up from the archive.
+new timeline for each shard (`cluster.archive.logs`). If it was down for a while, it catches up from the archive.
 """
 
 from __future__ import annotations

@@ -84,7 +84,7 @@ class Aside(Struct, frozen=True, array_like=True):
 class Agreed(Struct, frozen=True, array_like=True):
     """The stored form of a `Continuation`: one shard of a quorum recovery plan that this node has accepted.
 
-    extent: the lineage, term and index of the log.
+    extent: the timeline, term and index of the log.
     """
 
     shard: ShardId

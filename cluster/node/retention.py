@@ -8,7 +8,7 @@ therefore never finds a partial base that appears complete.
 
 Invariants:
 - A run deletes an object only after it has read the bases that replace it, including their packs and bundles.
-- Nothing is deleted from an archive that contains a shard or a log lineage (`line`) unknown to the cluster.
+- Nothing is deleted from an archive that contains a shard or a timeline (`line`) unknown to the cluster.
 """
 
 from __future__ import annotations
@@ -149,7 +149,7 @@ def _check_known(known: KnownHistory, name: str, shard: ShardId, line: int, day:
     """Raise ArchiveDamaged if an object belongs to a foreign history, which could depend on any older object."""
     if not (known.has_shard(shard, day) and known.has_line(line)):
         raise ArchiveDamaged(
-            f"{name} belongs to shard {shard} in log lineage {line}, which is unknown to this cluster", object=name
+            f"{name} belongs to shard {shard} in timeline {line}, which is unknown to this cluster", object=name
         )
 
 
@@ -177,7 +177,7 @@ def _needed(
                 continue
             del usable[base]
             if not any((other.shard, other.line) == (base.shard, base.line) for other in usable):
-                return None  # without a usable base, this lineage depends on an older one
+                return None  # without a usable base, this timeline depends on an older one
     return needed
 
 

@@ -12,7 +12,7 @@ newest replica.
     4. Load. Sources receive what only the archive has. No copy of a range is deleted before its replacement is durable.
     5. Record. The system shard, which is recovered first if necessary, removes the lost nodes and records the decision. Only
        now is the shard map final, so the ranges are planned again.
-    6. Recover. Each source becomes the only voter of its shard, with a new ID, a later term and a new log lineage.
+    6. Recover. Each source becomes the only voter of its shard, with a new ID, a later term and a new timeline.
 
 Every step is idempotent, and a plan depends only on a fresh survey, so rerunning the command resumes an interrupted recovery.
 The other survivors are rebuilt like any missing replica.
@@ -62,8 +62,8 @@ def plan_recovery(
 
     only: the shards to recover, along with those whose documents their survivors have. If empty, all shards without a quorum.
     archived: the archived histories, if the archive is to be used.
-    wall_ms: the current time, from which the new lineage is numbered.
-    line: the lineage of an earlier plan in the same run, which this plan keeps.
+    wall_ms: the current time, from which the new timeline is numbered.
+    line: the timeline of an earlier plan in the same run, which this plan keeps.
     continued: the shards of such earlier plans.
 
     Raises UnknownNode, UnknownShard, NodeAlive or LossIncomplete for mistakes that the operator can correct. Raises

@@ -54,10 +54,10 @@ class ShardRecovery:
 
     source: the node that will have the shard's only replica.
     replica, term: that replica's new ID, and the term of the entry that makes it the only voter.
-    line: the log lineage that starts with that entry. 0 increments the previous one, as nodes before release 0.4 do.
+    line: the timeline that starts with that entry. 0 increments the previous one, as nodes before release 0.4 do.
     last_term, last_index: the current end of the source's log. If it changes, a new plan is needed.
     commit_index: the source's commit index. Later entries are kept as well.
-    recovered, from_line: the index of the source's last recovery, and its current lineage.
+    recovered, from_line: the index of the source's last recovery, and its current timeline.
     voters: the nodes of the old voters.
     vacated: those of them that respond but have no usable replica.
     rebuilt: the other survivors, whose replicas are deleted and rebuilt.
@@ -102,7 +102,7 @@ class ShardRecovery:
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
-        """The lineage and index of the last entry that is certain to be kept.
+        """The timeline and index of the last entry that is certain to be kept.
 
         After a split, a parent's entries differ from those of its child even though they have the same indexes.
         """
@@ -203,7 +203,7 @@ class RecoveryPlan:
 
     @property
     def line(self) -> int:
-        """The lineage that all recovered shards start, or 0 if there are no such shards."""
+        """The timeline that all recovered shards start, or 0 if there are no such shards."""
         return self.shards[0].line if self.shards else 0
 
     def check_within(self, agreed: RecoveryPlan) -> None:

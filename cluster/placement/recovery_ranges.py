@@ -220,7 +220,7 @@ class _Walk:
     def _until_newer(self, found: ShardRecovery, end: int) -> int:
         """Return the first hash before `end` at which the archive has a newer source than `found`, or else `end`.
 
-        A child that an earlier recovery abandoned is in an older lineage than its parent, so it does not count as newer.
+        A child that an earlier recovery abandoned is in an older timeline than its parent, so it does not count as newer.
         """
         at = found.start
         while (at := _next(self._archived, at)) < end:

@@ -65,7 +65,7 @@ class Sources:
     ceilings: the maximum over all survivors, or None if one runs a release before 0.4.
     replicas_at: for each hash, the node and shard of every replica that covers it.
     archived_at: for each hash, the complete archived histories that cover it.
-    line: the log lineage that recovered shards start, or 0 to derive it from `wall_ms`.
+    line: the timeline that recovered shards start, or 0 to derive it from `wall_ms`.
     stranded: the reserves that cannot be sources, each with its node.
     """
 

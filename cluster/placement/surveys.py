@@ -10,11 +10,11 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 NOWHERE = LogIndex(0)
 """The placeholder for a nonexistent entry, such as the last recovery of a shard that was never recovered."""
 UNKNOWN_TERM = Term(1 << 62)
-"""The placeholder for an archived history's last term if no object records it. It sorts as the newest in its lineage."""
+"""The placeholder for an archived history's last term if no object records it. It sorts as the newest in its timeline."""
 Newness = tuple[int, Term, LogIndex]
-"""A sort key for logs: by lineage (`cluster.raft.lineage`), and then as in elections (Raft paper, section 5.4.1)."""
+"""A sort key for logs: by timeline (`cluster.raft.lineage`), and then as in elections (Raft paper, section 5.4.1)."""
 Recency = tuple[int, int, LogIndex]
-"""A sort key for sources of one hash in the logs of different shards: by lineage, the shard's first hash, and last index.
+"""A sort key for sources of one hash in the logs of different shards: by timeline, the shard's first hash, and last index.
 
 Parent and child use the same indexes after a split. However, a child has everything that its parent ever had for its hashes,
 and it starts at a higher hash.
@@ -23,7 +23,7 @@ and it starts at a higher hash.
 
 @dataclass(frozen=True, slots=True)
 class Extent:
-    """The end of a copy of a shard: its log lineage, its last term, and the highest index in its log or checkpoints.
+    """The end of a copy of a shard: its timeline, its last term, and the highest index in its log or checkpoints.
 
     Every decision to delete a copy compares extents. The part of a copy that is certain to be kept can be smaller, and serves
     only to inform the operator.
@@ -88,7 +88,7 @@ class SurvivingReplica:
     unwell: the reason why it cannot serve, or empty.
     recovered: the index at which its shard was last recovered, or 0.
     end: the end of its hash range, or 0 if its node does not report that.
-    line: the lineage of its log, or 0 if its node does not report that.
+    line: the timeline of its log, or 0 if its node does not report that.
     silent: whether it has stopped voting until its node restarts.
     halted_at: the index of the command that halted it, if that is its only fault. Otherwise 0.
     electing: whether it is the only voter and is about to become leader.
@@ -141,7 +141,7 @@ class SurvivingReplica:
         return self.newness > (other.line, other.term, other.index) or (self.line, committed) > (other.line, other.index)
 
     def may_have_run(self, isolation: UnsafeIsolation) -> bool:
-        """Return whether it may have run a command that was isolated in its lineage.
+        """Return whether it may have run a command that was isolated in its timeline.
 
         After a restart, checkpoints can be newer than `applied`. A replica that has applied the isolation has already checked
         itself.
@@ -156,7 +156,7 @@ class StrandedReserve:
 
     The node has rebuilt that shard, and a recovery continues from the new replica instead.
 
-    line, last_index: the lineage and last index of the reserve's log.
+    line, last_index: the timeline and last index of the reserve's log.
     """
 
     shard: ShardId
@@ -225,7 +225,7 @@ class Survey:
 
 @dataclass(frozen=True, slots=True)
 class ArchivedHistory:
-    """A shard's archived state and log up to some entry of one lineage, as a candidate source for a recovery or restore.
+    """A shard's archived state and log up to some entry of one timeline, as a candidate source for a recovery or restore.
 
     start, end: the shard's hash range after the last entry.
     first_index: the archive has every entry from this index to `last_index`.
@@ -233,9 +233,9 @@ class ArchivedHistory:
     complete: whether the archive alone can rebuild the shard. Otherwise, the entries can only extend a survivor's log.
     splits: the splits among these entries.
     point: the last index that its base backup includes.
-    heals: the `heal` commands among its entries, and those of its lineage that its base includes.
-    isolations: the unsafe isolations in its lineage. No base includes the effects of these commands.
-    terms: each term of its lineage, with its first and last index. Empty for a complete history.
+    heals: the `heal` commands among its entries, and those of its timeline that its base includes.
+    isolations: the unsafe isolations in its timeline. No base includes the effects of these commands.
+    terms: each term of its timeline, with its first and last index. Empty for a complete history.
     """
 
     shard: ShardId

@@ -54,9 +54,9 @@ class Configuration(Struct, frozen=True, array_like=True):
         record the group's placement. Empty if the owner stores the placement elsewhere.
     recovered: the indexes at which the group continued from one survivor after a quorum loss. All later configurations keep
         them, because entries may have been lost at those points.
-    lines: the numbers of the history branches (lines) that began at those indexes. Read both fields through `lineage`.
-    inherited: an index such that replaying the parent line up to it, and this log after it, yields the group's state; 0 if none
-        is known. Raft uses neither this field nor `loaded`.
+    lines: the numbers of the timelines that began at those indexes. Read both fields through `lineage`.
+    inherited: an index such that replaying the parent timeline up to it, and this log after it, yields the group's state; 0 if
+        none is known. Raft uses neither this field nor `loaded`.
     loaded: whether a recovery synthesized this configuration for a replica that it loaded from the archive.
     """
 

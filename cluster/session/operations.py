@@ -76,7 +76,7 @@ class Cause(Struct, frozen=True, array_like=True, order=True, gc=False):
 
     start: the first key hash of the entry's shard. Unlike a shard ID, it has an owner even if the split that created the shard
         is lost.
-    line: the lineage of the shard's log (`cluster.archive.logs`).
+    line: the timeline of the shard's log (`cluster.archive.logs`).
     """
 
     start: int

@@ -23,8 +23,8 @@ Marks = tuple[tuple[int, LogIndex], ...]
 class Archived(Struct, frozen=True, array_like=True, order=True):
     """The archiving progress of one shard, which the leader shares with its followers.
 
-    line: the log lineage that this progress refers to (`cluster.raft.lineage`).
-    through: all existing entries of that lineage up to this index are archived.
+    line: the timeline that this progress refers to (`cluster.raft.lineage`).
+    through: all existing entries of that timeline up to this index are archived.
     base: the log index of the latest complete base after which no entry up to `through` is missing, or 0 if there is none.
     based_ms: the shard time at which that base started.
     marks: the times and indexes of earlier bases. Recorded only if cold documents are offloaded.
@@ -88,7 +88,7 @@ def last_before(marks: Marks, before_ms: float) -> LogIndex:
 def first_to_ship(through: LogIndex, cut: LogIndex, configuration: Configuration) -> LogIndex:
     """Return the next entry to upload, given an archive that ends at `through` and a log that starts after `cut`.
 
-    A restore fills a gap before the fork from the parent lineage. If that would produce a different state, the entries up to
+    A restore fills a gap before the fork from the parent timeline. If that would produce a different state, the entries up to
     the fork are skipped too, so that the restore detects the gap.
     """
     if through >= cut:
@@ -113,7 +113,7 @@ class LogHold:
     released: whether the log may be truncated anyway, because the backlog was too large for too long.
     since_ms: the approximate time of the oldest unarchived entry. Infinite if there is none or this replica is not the leader.
     commands_based: the approximate number of commands that this replica had run at the time of the latest base.
-    fork: the entry at which the shard's current log lineage started.
+    fork: the entry at which the shard's current timeline started.
     """
 
     __slots__ = ("_backlog", "archived", "bytes", "commands_based", "fork", "released", "since_ms")

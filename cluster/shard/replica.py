@@ -215,7 +215,7 @@ class ShardReplica:
 
     @property
     def is_member(self) -> bool:
-        """Whether this replica is a member of the shard in its current log lineage. Until it is, its reads go to the leader.
+        """Whether this replica is a member of the shard in its current timeline. Until it is, its reads go to the leader.
 
         A recovery keeps entries that were never committed, and their positions may identify other states in the lost history.
         No replica therefore serves a state from before the fork. A new replica knows of every fork once its log lists it as a

@@ -41,7 +41,7 @@ class Unsalvageable:
     """The description of a corrupt replica that cannot be salvaged.
 
     why: the reason.
-    line, saved: the latest log lineage and entry of which any trace remains.
+    line, saved: the latest timeline and entry of which any trace remains.
     """
 
     why: str
@@ -132,7 +132,7 @@ class Salvage:
             self.records.put_transfer_note(batch, keys.SHARD_LACKING, msgspec.msgpack.encode(self._lacking()))
 
     def _note_gap(self, batch: Batch) -> None:
-        """Record a gap if unarchived entries are truncated. A new log lineage would otherwise expect them in its parent."""
+        """Record a gap if unarchived entries are truncated. A new timeline would otherwise expect them in its parent."""
         with suppress(StorageDamaged, msgspec.DecodeError):  # without stored progress, nothing counts as archived
             body = self.records.transfer_note(keys.SHARD_ARCHIVED)
             archived = None if body is None else msgspec.msgpack.decode(body, type=Archived)
@@ -185,7 +185,7 @@ def _remains(engine: Engine, shard: ShardId, why: str) -> Unsalvageable:
 
 
 def _newest_in(records: RecordStore) -> tuple[int, LogIndex]:
-    """Return the latest log lineage and the latest entry that any checkpoint reflects."""
+    """Return the latest timeline and the latest entry that any checkpoint reflects."""
     line, index = 0, int(max(records.written_through(), records.newest_saved()))
     for _, head in _heads(records):
         line, index = max(line, head.epoch // EPOCHS_SKIPPED), max(index, head.applied_through)

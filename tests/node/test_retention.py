@@ -207,7 +207,7 @@ def test_nothing_is_deleted_beside_another_history(
     else:
         part = part_of(shard, UNFORKED.forked(5) if line else UNFORKED, 10, 9)
         folder.create(log_name(written.now_ms - DAYS * DAY_MS, "n9", 1, 1), encode_log(CLUSTER, 1, [(part, [])]))
-    assert_refused(written, folder, f"shard {shard} in log lineage {line}, which is unknown")
+    assert_refused(written, folder, f"shard {shard} in timeline {line}, which is unknown")
 
 
 def assert_refused(written: Written, folder: ObjectStore, why: str) -> None:

@@ -27,17 +27,17 @@ if TYPE_CHECKING:
 EPOCHS_SKIPPED: Final = 1_000_000
 """The epoch increase per recovery, which exceeds the epochs that lost replicas can have started unknown to the survivor.
 
-An epoch divided by this number is the log lineage in which the epoch started.
+An epoch divided by this number is the timeline in which the epoch started.
 """
 
 
 def first_epoch(lineage: Lineage) -> int:
-    """Return the epoch that is above those of all earlier lineages, and below that of every document in the current one."""
+    """Return the epoch that is above those of all earlier timelines, and below that of every document in the current one."""
     return EPOCHS_SKIPPED * lineage.line
 
 
 def raise_epoch(live: LiveDocument, lineage: Lineage) -> None:
-    """Move a document into the current lineage, unless it is already in it.
+    """Move a document into the current timeline, unless it is already in it.
 
     A document that never existed keeps epoch 0. If it is created, it starts above any epoch that a lost document of the same
     name may have had.
@@ -53,11 +53,11 @@ def raise_epoch(live: LiveDocument, lineage: Lineage) -> None:
 
 
 def epoch_after(stands: LiveDocument | DocumentCheckpoint, lineage: Lineage) -> int:
-    """Return the epoch that a document or checkpoint has in the current lineage."""
+    """Return the epoch that a document or checkpoint has in the current timeline."""
     passes = sum(index > stands.applied_through for index in lineage.forks)
     if not passes or not stands.epoch:
         return stands.epoch
-    # The second term is larger only for a document that has used more than a million epochs in one lineage.
+    # The second term is larger only for a document that has used more than a million epochs in one timeline.
     return max(first_epoch(lineage) + stands.epoch % EPOCHS_SKIPPED, stands.epoch + EPOCHS_SKIPPED * passes)
 
 
@@ -67,7 +67,7 @@ def as_cut(parting: tuple[Item, ...]) -> tuple[Item, ...]:
 
 
 def reach(live: LiveDocument, epoch: int) -> None:
-    """Move a document into the lineage of `epoch` during a replay of its history, in which recoveries leave no rows."""
+    """Move a document into the timeline of `epoch` during a replay of its history, in which recoveries leave no rows."""
     floor = epoch // EPOCHS_SKIPPED * EPOCHS_SKIPPED
     if live.epoch and floor > live.epoch:
         live.epoch += floor - live.epoch // EPOCHS_SKIPPED * EPOCHS_SKIPPED
