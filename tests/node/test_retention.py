@@ -115,7 +115,7 @@ def test_an_archive_is_sound_after_each_object_that_is_deleted(written: Written,
         assert record(restored(left, at_ms=at_ms), "a") == written.moments[at_ms]
     with pytest.raises(InvalidRequest, match="reaches back to ") as told:
         restored(left, at_ms=min(written.moments))
-    begins = datetime.strptime(told.value.message[28:44], "%Y-%m-%d %H:%M").replace(tzinfo=UTC)
+    begins = datetime.strptime(told.value.message.partition("back to ")[2][:16], "%Y-%m-%d %H:%M").replace(tzinfo=UTC)
     assert restored(left, at_ms=begins.timestamp() * 1000)
 
 
