@@ -133,7 +133,8 @@ class Archiver:
         lineage, before = replica.raft.configuration.lineage, hold.archived
         hold.fork = lineage.fork
         if before.line < lineage.line:
-            anew = Archived(lineage.line, archive=before.archive, files_checked=before.files_checked, gap=before.gap)
+            # The files are checked again: retention may have deleted some that only an outdated survivor still names.
+            anew = Archived(lineage.line, archive=before.archive, gap=before.gap)
             hold.arrived(replace(anew, foreign=before.foreign), replica.applied, now_ms)
         self._ownership.look_at(replica, now_ms)
         if 0 < hold.archived.base < replica.isolations.unsafe_at:

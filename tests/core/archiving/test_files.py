@@ -8,6 +8,7 @@ from cluster.archive.files import parse_file_name
 from cluster.archive.names import DAY_MS, FILES, day_of
 from cluster.core.archiving import files as shipping
 from cluster.core.archiving import lost_files
+from cluster.core.archiving.audit import Auditor
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.config import CoreConfig
 from cluster.core.lanes import Lane
@@ -22,6 +23,7 @@ from cluster.storage.files import PART_BYTES, StoredFile
 from tests.core.archiving.films import CLUSTER, EVERY_MS, archived, hung, names
 from tests.core.archiving.store import Store, ask
 from tests.core.files.album import ALBUM, film, has, read, uploaded
+from tests.core.recoveries import recover
 from tests.core.waiting import AnyLoader
 from tests.core.world import SimulatedNode, World, failure_of
 from tests.restore.restored import restored
@@ -66,6 +68,21 @@ def test_a_new_leader_ships_what_the_last_one_has_not() -> None:
     world.leader("wall", "album").crash()
     store.refuses = lambda name: False
     store.run(30_000)
+    assert len(names(store, hash)) == 1
+
+
+def test_a_recovered_shard_ships_a_file_again_that_was_deleted_while_its_survivor_was_away() -> None:
+    world, store, client = archived()
+    hash, _ = hung(client)
+    store.run(1_000)
+    for name in ("n2", "n3"):
+        world.nodes[NodeId(name)].crash()
+    store.run(3_000)
+    del store.objects[names(store, hash)[0]]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Auditor, "look_at", lambda *_: None)  # an audit samples only two files at a time
+        recover(world, "n2", "n3")
+        store.run(3_000)
     assert len(names(store, hash)) == 1
 
 
