@@ -15,6 +15,7 @@ from cluster.core.deploy.bundles import BundleFetch
 from cluster.core.replicas import aborts, halts, held, quorum_recovery
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.failures import ReplicaFailures
+from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.survivors import Survivors
@@ -25,6 +26,7 @@ from cluster.placement import recovery as planner
 from cluster.placement import recovery_ranges
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
+from cluster.placement.surveys import Continuations, StoredCopy
 from cluster.restore.survivors import ArchiveSource
 from cluster.shard import applying
 from cluster.shard.apply import heals
@@ -194,7 +196,7 @@ def files_of_lost_log_erased(patch: Patch) -> None:
 
 @mutant("a node erases the files that entries after a loaded base name", _in("file-after-loaded-base"), checker="losses")
 def files_after_loaded_base_erased(patch: Patch) -> None:
-    patch.set(held, "_is_unsettled", lambda replica: False)
+    patch.set(held, "is_unsettled", lambda replica: False)
 
 
 @mutant("a recovered replica is given up for one damaged entry", _in("damage-found-by-recovery"), checker="losses")
@@ -240,6 +242,27 @@ def survivor_with_lost_log_erased(patch: Patch) -> None:
     patch.set(Reserves, "keep", lambda reserves, shard, term: shard in reserves._replicas and keep(reserves, shard, term))
 
 
+@mutant("a recovery overlooks the reserves of a shard that has its quorum", _in("reserve-not-invited"), checker="losses")
+def reserve_of_live_shard_overlooked(patch: Patch) -> None:
+    patch.set(Sources, "newer_reserve", lambda *arguments: None)
+    patch.set(Continuations, "losing", lambda *arguments: iter(()))
+
+
+@mutant("a recovery prefers the archive to a newer reserve of the parent", _in("reserve-ahead-of-archive"), checker="losses")
+def archive_preferred_to_reserve(patch: Patch) -> None:
+    patch.set(StoredCopy, "exceeds", lambda *arguments: False)
+
+
+@mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")
+def ceded_range_erased(patch: Patch) -> None:
+    patch.set(Reserves, "preserve", lambda *arguments: None)
+
+
+@mutant("an idle shard does not correct a shard map that a recovery has reverted", _in("ceded-range-lost"), checker="repairs")
+def reverted_map_not_corrected(patch: Patch) -> None:
+    patch.set(ReplicaLifecycle, "_check_reported", lambda *arguments: None)
+
+
 @mutant("a halted survivor counts only up to its halt", _in("halted-before-split"), checker="losses")
 def entries_after_halt_ignored(patch: Patch) -> None:
     patch.set(ShardRecovery, "reach", ShardRecovery.recency)
@@ -271,6 +294,8 @@ def pending_cession_given_up(patch: Patch) -> None:
 
     before = patch.set(recovery_ranges._Walk, "_skip", skip)
     patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())  # that check would refuse the plan too
+    patch.set(Continuations, "losing", lambda *arguments: iter(()))  # so would this one
+    patch.set(Reserves, "preserve", lambda *arguments: None)  # the range would continue from a reserve
 
 
 @mutant("`moot status` believes a shard map that lacks the last moves", _in("unreported-moves"), checker="repairs")

@@ -60,7 +60,8 @@ def recover(
     key_file: KeyFile = "",
     machine: MachineCredentials = False,
     give_up: Annotated[
-        bool, typer.Option("--give-up", help="Continue even if some shards have no surviving copy. They restart empty.")
+        bool,
+        typer.Option("--give-up", help="Give up newer copies that cannot be used, and restart shards without a copy empty."),
     ] = False,
     skip_unreadable: Annotated[
         bool, typer.Option("--skip-unreadable", help="Continue even if unreadable archive objects may contain more data.")
@@ -107,7 +108,7 @@ def recover(
         say(f"archive: {problem}", "yellow")
     say_unarchived(work.files_unarchived)
     if not (give_up or dry_run or plan.done):
-        _check_none_dead(plan, offer=not archive and work.archives)
+        _check_nothing_given_up(plan, offer=not archive and work.archives)
     _show(plan, work.lost_erasures, offer=not archive and work.archives)
     if not dry_run and not plan.done:
         if not accept_less:
@@ -147,22 +148,24 @@ def _lost_node(name: str, cluster: Cluster) -> str:
         return name
 
 
-def _check_none_dead(plan: RecoveryPlan, *, offer: bool) -> None:
-    """Raise CommandFailed if a shard has no surviving copy. With `offer`, suggest the archive, which was not read."""
+def _check_nothing_given_up(plan: RecoveryPlan, *, offer: bool) -> None:
+    """Raise CommandFailed if a shard has no source, or if a copy that cannot be used has more than the source.
+
+    offer: whether to suggest the archive, which was not read.
+    """
+    forfeits = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.forfeited]
+    archive = ["add --archive STORE"] if offer else []
     if plan.dead:
-        reserves = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.shard in plan.dead and each.stranded]
-        raise Refused(
-            ". ".join([_no_copy(plan), *reserves]),
-            next_step="start one of the nodes that hold it"
-            + ("; or add --archive STORE" if offer else "")
-            + "; or add --give-up, and its documents are lost",
-            reason=NothingSurvives.reason,
-        )
+        steps = ["start one of the nodes that hold it", *archive, "add --give-up, and its documents are lost"]
+        raise Refused(". ".join([_no_copy(plan), *forfeits]), next_step="; or ".join(steps), reason=NothingSurvives.reason)
+    if forfeits:
+        steps = [*archive, "add --give-up, and the commands that only these copies have are lost"]
+        raise Refused(". ".join(forfeits), next_step="; or ".join(steps), reason=NothingSurvives.reason)
 
 
 def _no_copy(plan: RecoveryPlan) -> str:
-    is_in_reserve = any(each.stranded for each in plan.shards if each.shard in plan.dead)
-    return f"no {'usable ' if is_in_reserve else ''}copy of {numbers(plan.dead)} survives"
+    is_unusable = any(each.forfeited for each in plan.shards if each.shard in plan.dead)
+    return f"no {'usable ' if is_unusable else ''}copy of {numbers(plan.dead)} survives"
 
 
 def _confirm_again(plan: RecoveryPlan) -> None:
@@ -226,6 +229,7 @@ def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
                 "commit_index": each.commit_index,
                 "voters_before": list(each.voters),
                 "rebuilt": list(each.rebuilt),
+                "forfeited": list(each.forfeited),
                 "kept_index": each.kept[1],
                 "caution": each.caution or None,
                 "archive_index": None if each.archived is None else each.archived.last_index,
@@ -266,6 +270,8 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
 
 def _origin(each: ShardRecovery) -> str:
     """Describe the source from which a shard is recovered."""
+    if each.origin is Origin.RESERVE:
+        return f"a reserve of shard {each.reserve_of}"
     local = {Origin.SURVIVOR: ["its replica"], Origin.PARENT: ["a replica from before its split"]}.get(each.origin, [])
     archived = [] if each.archived is None else [f"the archive, to {moment(each.archived.time_ms, seconds=True)} UTC"]
     return " and ".join(local + archived) or "nothing"

@@ -233,7 +233,7 @@ class NodeCore:
         self.failures = ReplicaFailures(context, self._forget_failed)
         self.divergences = DivergenceDetector(node, self.connected, replicas, divergence_reports)
         survivors = Survivors(context, self._held, self._lost_logs, reserves_aside, self.divergences.reports, refused_heals)
-        self.recovery = QuorumRecovery(context, self._held, self._lost_logs, reserves_aside, survivors, agreed)
+        self.recovery = QuorumRecovery(context, self._held, self._lost_logs, reserves, reserves_aside, survivors, agreed)
         self._lifecycle = ReplicaLifecycle(
             context, self._held, self._lost_logs, reserves, reserves_aside, survivors, self._outbox
         )

@@ -27,6 +27,7 @@ from cluster.overview.recovery_messages import (
     loading_calls,
     question_fields,
     record_fields,
+    reserve_fields,
     survey_of,
 )
 from cluster.overview.words import numbers
@@ -319,7 +320,7 @@ class Recovery:
         if loaded := [each for each in shards if each.needs_loading and each.origin is not Origin.PARENT]:
             # A base that replaces a survivor deletes the ranges of its children, which have higher hashes.
             for each in sorted(loaded, key=lambda each: -each.start):
-                await self._load(each)
+                await (self._load_reserve(each) if each.origin is Origin.RESERVE else self._load(each))
             return ()
         if not shards or shards[0].shard != SYSTEM_SHARD:  # the system shard can record its own recovery only afterwards
             fields = record_fields(replace(plan, shards=shards), reason)
@@ -341,6 +342,13 @@ class Recovery:
                 for fields in code_fields(bundle):
                     await ask("InstallCode", **fields)
             self._installed[node] |= unsure
+
+    async def _load_reserve(self, order: ShardRecovery) -> None:
+        ask = partial(ask_one, self._survivors[order.source], "InstallArchived", timeout_s=STEP_TIMEOUT_S)
+        after = b""
+        while after := (await ask(**reserve_fields(order, after))).after:
+            pass
+        self._on_step(f"{order.source} has copied shard {order.shard} from its reserve of shard {order.reserve_of}")
 
     async def _load(self, order: ShardRecovery) -> None:
         archive = None if self._source is None else self._source.archive

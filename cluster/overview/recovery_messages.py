@@ -17,7 +17,6 @@ from cluster.placement.surveys import (
     Extent,
     LoggedSplit,
     ShardStart,
-    StrandedReserve,
     Survey,
     SurvivingReplica,
 )
@@ -49,12 +48,8 @@ def survey_of(answer: Any) -> Survey:
         Ceilings(ReplicaId(told.replica_id), Term(told.term), told.version) if answer.HasField("ceilings") else None,
         _names(answer.peers),
         tuple([_continuation(each) for each in answer.agreed]),
-        tuple([_stranded(each) for each in answer.stranded]),
+        tuple([_replica(each) for each in answer.other_copies]),
     )
-
-
-def _stranded(each: Any) -> StrandedReserve:
-    return StrandedReserve(ShardId(each.shard_id), each.start, each.end, each.line, LogIndex(each.last_index))
 
 
 def _continuation(each: Any) -> Continuation:
@@ -92,6 +87,8 @@ def _replica(each: Any) -> SurvivingReplica:
         each.needs_restart,
         LogIndex(each.damaged_through),
         each.loaded,
+        each.stopped,
+        each.lacks_history,
     )
 
 
@@ -190,6 +187,11 @@ def loading_calls(
         yield from _appending(
             order, archive, missing, Lineage((order.recovered,)) if order.recovered else UNFORKED, forks=False
         )
+
+
+def reserve_fields(order: ShardRecovery, after: bytes) -> Fields:
+    """The InstallArchived request that copies the next records from a reserve. `after` is empty in the first call."""
+    return {**_installing(order), "first": not after, "reserve_of": order.reserve_of, "after": after}
 
 
 def _needs_staging(order: ShardRecovery) -> bool:

@@ -9,7 +9,7 @@ newest replica.
     2. Plan. Each hash range gets its best source (`cluster.placement.recovery_ranges`). A survivor that displaces another
        copy is first read in full. Nothing has changed up to this point.
     3. Fence. Each node durably rejects all further messages from the lost nodes. This cannot be undone.
-    4. Load. Sources receive what only the archive has. No copy of a range is deleted before its replacement is durable.
+    4. Load. Sources receive what only the archive or a reserve has. No copy is deleted before its replacement is durable.
     5. Record. The system shard, which is recovered first if necessary, removes the lost nodes and records the decision. Only
        now is the shard map final, so the ranges are planned again.
     6. Recover. Each source becomes the only voter of its shard, with a new ID, a later term and a new timeline.
@@ -38,7 +38,7 @@ from cluster.errors import (
     UnknownShard,
 )
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery_omissions import name_omissions, name_stranded
+from cluster.placement.recovery_omissions import name_omissions
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
 from cluster.placement.recovery_sources import IDS_SKIPPED, Sources
@@ -92,8 +92,8 @@ def plan_recovery(
     if not lost:
         _check_only_voters([*system, *ranged], sources)
     dead = tuple(sorted(each.shard for each in ranged if each.origin is Origin.NOTHING))
-    # For a shard that remains in a reserve, the plan is more informative than this error.
-    gone = [each.shard for each in ranged if each.shard in dead and not name_stranded(sources, each).stranded]
+    # If an unusable copy remains, the plan is more informative than this error.
+    gone = [each.shard for each in ranged if each.shard in dead and not sources.copies_at[each.start]]
     if named := sorted(only.intersection(gone)):
         raise NothingSurvives(f"every node with a replica of shard {named[0]} is lost", shards=", ".join(map(str, named)))
     removed = any(lost <= survey.removed for survey in survivors)

@@ -20,11 +20,12 @@ def displacing_survivors(
     survivors = [each for each in plan.shards if each.origin is Origin.SURVIVOR]
     complete = [each for each in archived if each.complete]
     found = {each.shard for each in survivors if each.rebuilt} | {each.shard for each in complete}
+    found |= {each.shard for survey in surveys for each in survey.other_copies}
     by_start = {each.start: each.shard for each in survivors if each.end}
     ranged = sorted([each for each in plan.shards if each.end], key=lambda each: each.start)
     starts, ends = [each.start for each in ranged], [each.end for each in ranged]
     known = {each.shard: each.start for survey in surveys for each in survey.starts}
-    held = [each for survey in surveys for each in survey.replicas if each.shard in known]
+    held = [each for survey in surveys for each in (*survey.replicas, *survey.other_copies) if each.shard in known]
     copies = {(each.shard, known[each.shard], each.end) for each in held}
     copies |= {(each.shard, each.start, each.end) for each in complete}
     for shard, start, end in copies:

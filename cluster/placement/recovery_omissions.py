@@ -1,19 +1,20 @@
 """The final check of a recovery plan, which is independent of how the planner chose the sources.
 
-Invariant: every archived history, surviving replica and reserve in a planned range is the range's source, is superseded by a
-source that is at least as new, or is named in a warning.
+Invariant: every archived history in a planned range is the range's source, is superseded by a source that is at least as new,
+or is named in a warning. The same holds for every stored copy that overlaps the range, whatever its shard. The warning then
+makes its node one of `ShardRecovery.forfeited`.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from typing import NamedTuple
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.placement.recovery_plan import Origin, ShardRecovery
-from cluster.placement.recovery_sources import Sources
+from cluster.placement.recovery_sources import Sources, forfeiting
+from cluster.placement.surveys import Continuations
 
 
 class _Copy(NamedTuple):
@@ -34,6 +35,10 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
     by_id = {each.shard: each for each in orders}
     ranged = sorted([each for each in orders if each.end], key=lambda each: each.start)
     starts = [each.start for each in ranged]
+    continuations = Continuations([each.continuation for each in orders])
+    for stored in sources.copies:
+        for each in continuations.losing(stored):
+            by_id[each.shard] = forfeiting(by_id[each.shard], stored.node, stored.replica)
     seen = set()
     for copy in sorted(_copies(sources), key=lambda each: (each.line, each.last), reverse=True):
         order = by_id.get(copy.shard)
@@ -42,20 +47,7 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
         if order is not None and (copy.shard, copy.node) not in seen and _is_omitted(sources, copy, order):
             seen.add((copy.shard, copy.node))
             by_id[order.shard] = _warned(order, copy)
-    return tuple([name_stranded(sources, each) for each in by_id.values()])
-
-
-def name_stranded(sources: Sources, order: ShardRecovery) -> ShardRecovery:
-    """Return `order` with a warning for each reserve that has a newer copy of its range but cannot be the source."""
-    for node, each in sources.stranded:
-        is_newer = order.origin is Origin.NOTHING or (each.line, sources.starts[each.shard], each.last_index) > order.recency
-        if is_newer and each.start < order.end and order.start < each.end:
-            order = replace(order, stranded=(*order.stranded, node)).warned(
-                f"{node} has a reserve with its documents up to entry {each.last_index} of shard {each.shard}, but cannot "
-                "continue from both it and its newer replica of that shard: a recovery deletes the reserve "
-                f"(to keep it, first stop {node}, copy its data directory, and start it again)"
-            )
-    return order
+    return tuple(by_id.values())
 
 
 def _copies(sources: Sources) -> Iterator[_Copy]:
@@ -83,6 +75,8 @@ def _is_omitted(sources: Sources, copy: _Copy, order: ShardRecovery) -> bool:
 
 def _warned(order: ShardRecovery, copy: _Copy) -> ShardRecovery:
     place = copy.node or "the archive"
+    if copy.node in order.forfeited:
+        return order
     if copy.shard != order.shard:
         return order.warned(f"{place} has entries of shard {copy.shard} in this range, up to {copy.last}: they are lost")
     has = f"{place} has entries up to {copy.last}"

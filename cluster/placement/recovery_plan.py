@@ -29,6 +29,8 @@ class Origin(StrEnum):
     """The shard's own replica on the source node. The archive may extend its log."""
     PARENT = "parent"
     """A replica of the parent shard from before the split, which performs the split again."""
+    RESERVE = "reserve"
+    """A stopped replica of an ancestor from before the split, from which its node copies the range into a new replica."""
     ARCHIVE = "archive"
     """A base backup and the subsequent entries, of the shard itself or of an ancestor from before the split."""
     NOTHING = "nothing"
@@ -61,8 +63,8 @@ class ShardRecovery:
     voters: the nodes of the old voters.
     vacated: those of them that respond but have no usable replica.
     rebuilt: the other survivors, whose replicas are deleted and rebuilt.
-    forfeited: those of `rebuilt` that have more than the source. The warning names them.
-    stranded: the nodes with a newer copy of the range in a reserve that cannot be the source. The warning names them too.
+    forfeited: the nodes with a copy that has more of the range than the source, but cannot be used. The warning names them.
+    reserve_of: the shard of the stopped replica, if the origin is RESERVE.
     caution: a warning for the operator about this choice, or empty.
     start, end: the hash range with which the shard continues.
     cessions: the ranges beyond `end` that the source gives up, highest hashes first.
@@ -98,7 +100,7 @@ class ShardRecovery:
     has_replica: bool = False
     saved: LogIndex = NOWHERE
     forfeited: tuple[NodeId, ...] = ()
-    stranded: tuple[NodeId, ...] = ()
+    reserve_of: ShardId | None = None
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
@@ -107,7 +109,7 @@ class ShardRecovery:
         After a split, a parent's entries differ from those of its child even though they have the same indexes.
         """
         line, index = self._log_end
-        if self.origin is not Origin.PARENT:
+        if self.origin not in (Origin.PARENT, Origin.RESERVE):
             return line, index
         splits = self.splits if self.archived is None else self.splits + self.archived.splits
         return line, min([index, *[each.index for each in splits if each.at <= self.start]])
@@ -140,6 +142,11 @@ class ShardRecovery:
         """Like `recency`, but for the full `extent`."""
         return self.extent.line, self.log_start, self.extent.index
 
+    @property
+    def continuation(self) -> Continuation:
+        """The summary against which stored copies are checked."""
+        return Continuation(self.shard, self.start, self.end, self.log_start, self.extent, self.forfeited)
+
     def keeps_less_than(self, other: ShardRecovery) -> bool:
         """Return whether another source for the same hashes may have an entry that this one does not."""
         is_same_log = self.reach[:2] == other.reach[:2]
@@ -157,7 +164,7 @@ class ShardRecovery:
     @property
     def needs_loading(self) -> bool:
         """Whether the source node must first be loaded with state or entries."""
-        return self.archived is not None or self.origin is Origin.NOTHING
+        return self.archived is not None or self.origin in (Origin.RESERVE, Origin.NOTHING)
 
     def may_create(self, child: ShardRecovery) -> bool:
         """Return whether a split in this survivor's log moves the range of `child` to a new replica, which preserves it."""
@@ -218,7 +225,7 @@ class RecoveryPlan:
                 raise NothingSurvives(
                     f"less data of shard {each.shard} survives than when the plan was made", shards=each.shard
                 )
-            if unnamed := set(each.forfeited).difference(*[told.forfeited for told in same]):
+            if unnamed := set(each.forfeited).difference(*[told.forfeited for told in same + overlapping]):
                 what = f"{min(unnamed)} has more entries of shard {each.shard} than the plan keeps"
                 raise NothingSurvives(f"{what}, and the plan did not say that its copy is deleted", shards=each.shard)
             if not same and not (overlapping and overlapping[0].start <= each.start):
@@ -233,7 +240,7 @@ class RecoveryPlan:
         """
         if self.shards and self.shards[0].shard == SYSTEM_SHARD:
             return self.shards[:1]
-        loaded = {each.shard: each for each in self.shards if each.origin in (Origin.ARCHIVE, Origin.NOTHING)}
+        loaded = {each.shard: each for each in self.shards if each.origin not in (Origin.SURVIVOR, Origin.PARENT)}
         waiting = {
             cession.child
             for each in self.shards

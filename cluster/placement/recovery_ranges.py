@@ -6,7 +6,7 @@ the first source that exists:
 
     quorum      the shard needs no recovery
     its own     its replica, extended by the archive; or the archive alone, if that is newer and not contiguous with it
-    ancestor    a survivor to the left or an archived history from before the split, whichever is newer
+    ancestor    the newest from before the split: a survivor to the left, an archived history, or a reserve of any shard
     nothing     the shard starts empty, if the operator agrees and no replica has its documents
 
 The range ends where its source ends, or at the start of the next shard that survives or is in the map. In a recovery, it also
@@ -86,6 +86,8 @@ def _endangered_copies(
             replica, start, own = sources.replicas(shard)[node], sources.starts[shard], planned.get(shard)
             if order is not None and order.origin is Origin.PARENT and order.log_start == start:
                 continue  # the source is the best replica of the same shard
+            if order is not None and (order.reserve_of, order.source) == (shard, node):
+                continue
             is_deleted = own is not None and (own.origin is Origin.ARCHIVE or node in own.rebuilt)
             is_newer = chosen is None or (replica.line, start, replica.extent.index) > chosen
             if is_newer and (is_deleted or (order is not None and order.origin is Origin.NOTHING)):
@@ -190,8 +192,7 @@ class _Walk:
         sources, limit = self._sources, _next(self._firm, at)
         is_known = shard in sources.reported or sources.replicas(shard)
         follows_named = bool(self.owners) and self.owners[-1][0] in self._planned and not is_known
-        ancestors = [each for _, each in sources.replicas_at[at]]
-        ancestors += [each.shard for _, each in sources.stranded if each.start <= at < each.end]  # a new reserve would erase it
+        ancestors = [each.replica.shard for each in sources.copies_at[at]]
         is_affected = follows_named or any(each in self._planned for each in ancestors)
         if self._only and shard not in self._only and not is_affected:
             return limit
@@ -204,10 +205,11 @@ class _Walk:
             ends = [(each.line, each.last_index) for each in sources.archived.get(shard, ()) if each.start == at]
             if ends and max(ends) > found.kept:
                 found = found.warned(f"the archive has entries up to {max(ends)[1]}, but they cannot be used")
+        found = sources.newer_reserve(shard, at, found) or found
         if found is None:
             found = replace(sources.empty(shard, at), end=min(limit, _next(self._archived, at)))
         owned_until, owner = self._furthest
-        if owned_until > at and found.origin in (Origin.ARCHIVE, Origin.NOTHING):
+        if owned_until > at and found.origin not in (Origin.SURVIVOR, Origin.PARENT):
             raise StaleConfiguration(f"shard {owner} has the documents of shard {shard}, and has yet to split them off")
         self._cede(shard, at, creates=found.origin is Origin.PARENT)
         if found.origin is Origin.SURVIVOR:

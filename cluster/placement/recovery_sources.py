@@ -16,6 +16,7 @@ from cluster.placement.surveys import (
     Ceilings,
     DocumentEntry,
     Newness,
+    StoredCopy,
     Survey,
     SurvivingReplica,
     UnsafeIsolation,
@@ -66,7 +67,8 @@ class Sources:
     replicas_at: for each hash, the node and shard of every replica that covers it.
     archived_at: for each hash, the complete archived histories that cover it.
     line: the timeline that recovered shards start, or 0 to derive it from `wall_ms`.
-    stranded: the reserves that cannot be sources, each with its node.
+    copies: every replica on the survivors' disks, whether or not its shard has a quorum.
+    copies_at: for each hash, those of them that cover it.
     """
 
     def __init__(
@@ -88,7 +90,18 @@ class Sources:
         for survey in sorted(survivors, key=lambda survey: survey.node):
             for replica in survey.replicas:
                 self._replicas.setdefault(replica.shard, {})[survey.node] = replica
-        for shard, replicas in self._replicas.items():
+        self.copies = [
+            StoredCopy(survey.node, self.starts.get(each.shard, 0), each)
+            for survey in survivors
+            for each in (*survey.replicas, *survey.other_copies)
+        ]
+        self.copies_at = _ByHash([(each.start, each.replica.end, each) for each in self.copies])
+        corrupt: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}  # these still vote, although a reserve is the better copy
+        for each in self.copies:
+            if each.replica.is_corrupt and not each.replica.detached:
+                corrupt.setdefault(each.replica.shard, {})[each.node] = each.replica
+        for shard, shown in self._replicas.items():
+            replicas = shown | corrupt.get(shard, {})
             if _is_majority(_attached(replicas), replicas):  # its leader replaces or fills the detached replicas
                 self._replicas[shard] = _attached(replicas)
         ranges = [
@@ -98,13 +111,12 @@ class Sources:
         ]
         self.replicas_at = _ByHash(ranges)
         self.archived_at = _ByHash([(each.start, each.end, each) for each in archived if each.complete])
-        self.stranded = [(survey.node, each) for survey in survivors for each in survey.stranded]
         self.ceilings = _highest([survey.ceilings for survey in survivors])
         self.archived: dict[ShardId, list[ArchivedHistory]] = {}
         for history in archived:
             self.archived.setdefault(history.shard, []).append(history)
         self._isolations = {(each.shard, each.line, isolation) for each in archived for isolation in each.isolations}
-        lines = [each.line for each in archived] + [replica.line for survey in survivors for replica in survey.replicas]
+        lines = [each.line for each in archived] + [each.replica.line for each in self.copies]
         self._line = 0 if self.ceilings is None else line or next_line(max(lines, default=0), wall_ms)
 
     @property
@@ -182,7 +194,7 @@ class Sources:
         ]
         history = max(usable, key=lambda each: (each.shard == shard, each.newness), default=None)
         if source is not None and (history is None or history.continues(replicas[source])):
-            found = replace(self._from_survivor(shard, source), start=start, log_start=start, archived=history)
+            found = replace(self._from_replica(shard, source, replicas[source]), start=start, log_start=start, archived=history)
             if history is None and newer:
                 last = max(newer, key=lambda each: each.newness).last_index
                 sure = f"{source} can confirm only those up to {found.commit_index} as committed"
@@ -197,6 +209,27 @@ class Sources:
             raise NothingSurvives(f"no survivor of shard {shard} could serve ({what}): {remedy}", shards=shard)
         return None
 
+    def newer_reserve(self, shard: ShardId, start: int, found: ShardRecovery | None) -> ShardRecovery | None:
+        """Return a recovery from the newest stopped copy of a range, if its shard has no replica and `found` keeps less."""
+        if self.replicas(shard) or self.ceilings is None:
+            return None
+        usable = [each for each in self.copies_at[start] if each.replica.stopped and not each.replica.is_corrupt]
+        newer = [each for each in usable if found is None or each.exceeds(found.continuation)]
+        if not newer:
+            return None
+        copy = max(newer, key=lambda each: (each.replica.line, each.start, each.replica.newness, each.replica.saved, each.node))
+        replica = copy.replica
+        order = replace(
+            self._from_replica(shard, copy.node, replica),
+            origin=Origin.RESERVE,
+            reserve_of=replica.shard,
+            start=start,
+            log_start=copy.start,
+            end=min([replica.end, *[each.at for each in replica.splits if each.at > start]]),
+        )
+        caution = f"the command history is not copied: `moot doc log` will begin after entry {replica.applied}"
+        return _warned_of_outvoted(order.warned(caution), replica.outvoted)
+
     def _accounted_for(self, order: ShardRecovery) -> ShardRecovery:
         """Return `order` with a warning for each replica that has more than the source and will be deleted.
 
@@ -208,7 +241,7 @@ class Sources:
                 order = order.warned(f"the log on {node} is corrupt: its entries {entries} are deleted")
             if not replica.has_more_than(order.extent):
                 continue
-            why = f"cannot serve ({replica.unwell})" if replica.unwell else "its log is missing some entries"
+            why = _why_unusable(replica)
             if replica.needs_restart or order.origin is Origin.ARCHIVE:
                 source = "the archive" if order.origin is Origin.ARCHIVE else order.source
                 remedy = ": restart it; to" if replica.unwell else ". To"
@@ -217,9 +250,7 @@ class Sources:
                     f"{self.stopping([node])}",
                     shards=order.shard,
                 )
-            advice = f"to keep it, first stop {node}, copy its data directory, and start it again"
-            order = order.warned(f"{node} has entries up to {replica.extent.index}, but {why}: its copy is deleted ({advice})")
-            order = replace(order, forfeited=(*order.forfeited, node))
+            order = forfeiting(order, node, replica)
         return order
 
     def _with_majority_state(self, found: ShardRecovery, *, loads: bool) -> ShardRecovery:
@@ -268,7 +299,7 @@ class Sources:
     def _replacing(self, order: ShardRecovery, history: ArchivedHistory) -> ShardRecovery:
         """Return `order` with a complete archived history as its source, replacing all replicas."""
         order = replace(order, origin=Origin.ARCHIVE, end=history.end, log_start=history.start, archived=history)
-        ancestors = [self.replicas(shard)[node] for node, shard in self.replicas_at[order.start]]
+        ancestors = [each.replica for each in self.copies_at[order.start]]
         order = replace(order, has_replica=self._survives(order.shard) or not all(each.loaded for each in ancestors))
         order = _warned_of_outvoted(order, [each for each in history.heals if each.index > history.point])
         if order.shard == SYSTEM_SHARD or not self._survives(order.shard):
@@ -297,8 +328,8 @@ class Sources:
         self._loaded[source] += 1
         return replace(self._order(shard, source), origin=Origin.NOTHING, start=start)
 
-    def _from_survivor(self, shard: ShardId, source: NodeId) -> ShardRecovery:
-        best, caution = self.replicas(shard)[source], ""
+    def _from_replica(self, shard: ShardId, source: NodeId, best: SurvivingReplica) -> ShardRecovery:
+        caution = ""
         if best.halted_at:
             caution = (
                 f"{source} has halted at entry {best.halted_at}. Isolating that command loses it and all later commands of its "
@@ -345,6 +376,20 @@ class Sources:
         )
 
 
+def forfeiting(order: ShardRecovery, node: NodeId, replica: SurvivingReplica) -> ShardRecovery:
+    """Return `order` with a warning that it gives up a copy that has more than its source."""
+    entries = "entries" if replica.shard == order.shard else f"entries of shard {replica.shard}"
+    advice = f"to keep it, first stop {node}, copy its data directory, and start it again"
+    caution = f"{node} has {entries} up to {replica.extent.index}, but {_why_unusable(replica)}: its copy is deleted ({advice})"
+    return replace(order.warned(caution), forfeited=tuple(sorted({*order.forfeited, node})))
+
+
+def _why_unusable(replica: SurvivingReplica) -> str:
+    if replica.unwell:
+        return f"cannot serve ({replica.unwell})"
+    return "its log is missing some entries" if replica.saved > replica.last_index else "the range cannot continue from them"
+
+
 def _attached(replicas: Mapping[NodeId, SurvivingReplica]) -> dict[NodeId, SurvivingReplica]:
     return {node: replica for node, replica in replicas.items() if not replica.detached}
 
@@ -370,9 +415,9 @@ def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None
     newest = _newest_configured(replicas)
     voters = () if newest is None else newest.voters
 
-    def merit(node: NodeId) -> tuple[Newness, LogIndex, bool, bool, NodeId]:
+    def merit(node: NodeId) -> tuple[Newness, LogIndex, bool, bool, bool, NodeId]:
         replica = replicas[node]
-        return replica.newness, replica.extent.index, not replica.detached, node in voters, node
+        return replica.newness, replica.extent.index, not replica.lacks_history, not replica.detached, node in voters, node
 
     def rank(nodes: Iterable[NodeId]) -> NodeId | None:
         return max(nodes, key=merit, default=None)

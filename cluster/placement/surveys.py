@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
@@ -100,7 +101,9 @@ class SurvivingReplica:
     detached: whether it counts toward no quorum, because it lost its log, is a reserve, or has no configuration yet.
     needs_restart: whether it cannot serve for a reason that restarting its node may fix.
     damaged_through: the last stored index, if the entries after `last_index` are unusable because one is corrupt. Otherwise 0.
-    loaded: whether an unfinished recovery has loaded it from the archive.
+    loaded: whether an unfinished recovery has loaded it from the archive or from a reserve.
+    stopped: whether it is a reserve or has lost its log. Its data does not change, so a recovery can copy any range from it.
+    lacks_history: whether it is still missing a part of its documents' histories.
     """
 
     shard: ShardId
@@ -126,6 +129,8 @@ class SurvivingReplica:
     needs_restart: bool = False
     damaged_through: LogIndex = NOWHERE
     loaded: bool = False
+    stopped: bool = False
+    lacks_history: bool = False
 
     @property
     def newness(self) -> Newness:
@@ -134,6 +139,11 @@ class SurvivingReplica:
     @property
     def extent(self) -> Extent:
         return Extent(self.line, self.last_term, max(self.last_index, self.saved))
+
+    @property
+    def is_corrupt(self) -> bool:
+        """Whether no recovery can continue from it, even after a restart."""
+        return bool(self.unwell) and not (self.halted_at or self.needs_restart)
 
     def has_more_than(self, other: Extent) -> bool:
         """Return whether its log or checkpoints may include a committed entry that another copy does not have."""
@@ -151,19 +161,48 @@ class SurvivingReplica:
 
 
 @dataclass(frozen=True, slots=True)
-class StrandedReserve:
-    """A hash range that a node has only in a reserve replica from before a split of `shard`, and that no recovery can use.
+class StoredCopy:
+    """Any replica on a node's disk, as a copy of the hashes from `start` to `replica.end`."""
 
-    The node has rebuilt that shard, and a recovery continues from the new replica instead.
-
-    line, last_index: the timeline and last index of the reserve's log.
-    """
-
-    shard: ShardId
+    node: NodeId
     start: int
-    end: int
-    line: int
-    last_index: LogIndex
+    replica: SurvivingReplica
+
+    def exceeds(self, source: Continuation) -> bool:
+        """Return whether this copy may have a command that a source for an overlapping range does not have."""
+        replica, line = self.replica, source.extent.line
+        if not replica.extent.index:
+            return False
+        if replica.shard == source.shard or self.start == source.log_start:
+            return replica.has_more_than(source.extent)
+        if self.start > source.log_start:  # the source is an ancestor, from which a loaded replica may have come
+            return replica.has_more_than(source.extent) if replica.loaded else replica.line >= line
+        # A descendant has all that its ancestor had of its range, unless a later recovery abandoned the descendant.
+        return replica.line > line and not any(each.at <= source.start for each in replica.splits)
+
+
+class Continuations:
+    """The sources of a recovery plan, indexed by shard and by hash range."""
+
+    def __init__(self, continuations: Iterable[Continuation]) -> None:
+        self._by_id = {each.shard: each for each in continuations}
+        self._ranged = sorted([each for each in self._by_id.values() if each.end], key=lambda each: each.start)
+        self._starts, self._ends = [each.start for each in self._ranged], [each.end for each in self._ranged]
+
+    def concern(self, shard: ShardId, start: int, end: int) -> bool:
+        """Return whether the plan has this shard, or a part of this hash range."""
+        return shard in self._by_id or bool(self._overlapping(start, end))
+
+    def _overlapping(self, start: int, end: int) -> list[Continuation]:
+        return self._ranged[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
+
+    def losing(self, copy: StoredCopy) -> Iterator[Continuation]:
+        """Yield the sources that keep less of their range than a copy has, and do not name its node as forfeited."""
+        own = self._by_id.get(copy.replica.shard)
+        overlapping = self._overlapping(copy.start, copy.replica.end)
+        for each in overlapping if own is None or own in overlapping else [own, *overlapping]:
+            if copy.node not in each.forfeited and copy.exceeds(each):
+                yield each
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,7 +243,7 @@ class Survey:
     ceilings: None for a node before release 0.4, which can continue a shard only with its replica's existing state and range.
     peers: the other cluster members that it knows of. Empty before release 0.4.
     agreed: for each shard, the last plan that it has accepted since it last fenced a node.
-    stranded: the hash ranges of its reserves that `replicas` does not cover.
+    other_copies: the second copy of each shard that it has twice, because a reserve is set aside. `replicas` has the best.
     """
 
     node: NodeId
@@ -220,7 +259,7 @@ class Survey:
     ceilings: Ceilings | None = None
     peers: frozenset[NodeId] = frozenset()
     agreed: tuple[Continuation, ...] = ()
-    stranded: tuple[StrandedReserve, ...] = ()
+    other_copies: tuple[SurvivingReplica, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, LogIndex, ReplicaId, ShardId, Term
 from cluster.raft.configuration import decode, is_reserved
 from cluster.raft.effects import Persist
-from cluster.raft.messages import Configuration, HardState, SnapshotMeta
+from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.shard.amnesia import Amnesia
 from cluster.shard.archived import Archived
 from cluster.shard.isolations import Isolations
@@ -109,6 +109,37 @@ class Salvage:
         if timed:
             self._metadata = ShardMetadata(max(self._metadata.now_ms, decode_entry(timed).now_ms))
         return damaged
+
+    @property
+    def time_ms(self) -> int:
+        """The shard's time after entry `applied`."""
+        return self._metadata.now_ms
+
+    @property
+    def lacks_history(self) -> bool:
+        """Whether the replica was still missing a part of its documents' histories."""
+        with suppress(StorageDamaged):
+            return self.records.transfer_note(keys.SHARD_LACKING) is not None
+        return True
+
+    def as_corrupt(self, why: str) -> Unsalvageable:
+        """Return the description of this replica once one of its checkpoints has turned out to be unreadable."""
+        return Unsalvageable(why, self.configuration.lineage.line, max(self.saved, self.last_index))
+
+    def unapplied(self, last: LogIndex) -> tuple[Term, list[Run]]:
+        """Return the term of entry `applied`, and each later entry up to `last` as a run of its own.
+
+        Configurations become empty entries. Raises StorageDamaged.
+        """
+        log, _ = ShardLog.open_damaged(self._engine, self._shard)
+        runs: list[Run] = []
+        while (first := LogIndex(self.applied + len(runs) + 1)) <= last:
+            runs += [
+                Run(LogIndex(index), run.term, [b"" if is_reserved([payload]) else payload])
+                for run in log.runs(first, last, SCAN_BYTES)
+                for index, payload in enumerate(run.payloads, run.first_index)
+            ]
+        return log.term(min(self.applied, log.last_index)), runs
 
     def write(self, batch: Batch) -> None:
         """Remove the corrupt entries, so that the replica can be opened once the batch is written.

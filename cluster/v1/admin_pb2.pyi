@@ -5429,7 +5429,7 @@ class SurveyReplicasResponse(_message.Message):
     CODES_FIELD_NUMBER: _builtins.int
     EVIDENCE_FIELD_NUMBER: _builtins.int
     AGREED_FIELD_NUMBER: _builtins.int
-    STRANDED_FIELD_NUMBER: _builtins.int
+    OTHER_COPIES_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that served the request."""
     shard_map_version: _builtins.int
@@ -5485,8 +5485,10 @@ class SurveyReplicasResponse(_message.Message):
         """The continuations in the recovery plans that this node has accepted since it last fenced a node. Empty before release 0.4."""
 
     @_builtins.property
-    def stranded(self) -> _containers.RepeatedCompositeFieldContainer[Global___StrandedReserve]:
-        """The hash ranges of this node's reserves that `replicas` does not cover. Empty before release 0.4."""
+    def other_copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___SurvivingReplica]:
+        """The second copy of each shard that this node has twice, because a reserve is set aside. `replicas` has the better copy. Empty
+        before release 0.4.
+        """
 
     def __init__(
         self,
@@ -5506,55 +5508,15 @@ class SurveyReplicasResponse(_message.Message):
         codes: _abc.Iterable[_builtins.bytes] | None = ...,
         evidence: Global___ArchiveEvidence | None = ...,
         agreed: _abc.Iterable[Global___Continuation] | None = ...,
-        stranded: _abc.Iterable[Global___StrandedReserve] | None = ...,
+        other_copies: _abc.Iterable[Global___SurvivingReplica] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings", "evidence", b"evidence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts", "stranded", b"stranded"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "other_copies", b"other_copies", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SurveyReplicasResponse: _TypeAlias = SurveyReplicasResponse  # noqa: Y015
-
-@_typing.final
-class StrandedReserve(_message.Message):
-    """A hash range that a node has only in a reserve from before a split. The node has since rebuilt the parent shard, so no recovery
-    can use the range.
-    """
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    SHARD_ID_FIELD_NUMBER: _builtins.int
-    START_FIELD_NUMBER: _builtins.int
-    END_FIELD_NUMBER: _builtins.int
-    LINE_FIELD_NUMBER: _builtins.int
-    LAST_INDEX_FIELD_NUMBER: _builtins.int
-    shard_id: _builtins.int
-    """The ID of the parent shard."""
-    start: _builtins.int
-    """The start of the hash range, inclusive."""
-    end: _builtins.int
-    """The end of the hash range, exclusive."""
-    line: _builtins.int
-    """The lineage of the reserve's log. See `SurvivingReplica.line`."""
-    last_index: _builtins.int
-    """The index of the last entry in the reserve."""
-    def __init__(
-        self,
-        *,
-        shard_id: _builtins.int = ...,
-        start: _builtins.int = ...,
-        end: _builtins.int = ...,
-        line: _builtins.int = ...,
-        last_index: _builtins.int = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "last_index", b"last_index", "line", b"line", "shard_id", b"shard_id", "start", b"start"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___StrandedReserve: _TypeAlias = StrandedReserve  # noqa: Y015
 
 @_typing.final
 class VerifyReplicaRequest(_message.Message):
@@ -5727,6 +5689,8 @@ class SurvivingReplica(_message.Message):
     NEEDS_RESTART_FIELD_NUMBER: _builtins.int
     DAMAGED_THROUGH_FIELD_NUMBER: _builtins.int
     LOADED_FIELD_NUMBER: _builtins.int
+    STOPPED_FIELD_NUMBER: _builtins.int
+    LACKS_HISTORY_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard ID."""
     term: _builtins.int
@@ -5767,6 +5731,10 @@ class SurvivingReplica(_message.Message):
     """
     loaded: _builtins.bool
     """Whether an unfinished recovery loaded the replica from the archive."""
+    stopped: _builtins.bool
+    """Whether the replica is a reserve or has lost its log, so that a recovery can copy any hash range from it."""
+    lacks_history: _builtins.bool
+    """Whether the replica is still missing a part of its documents' histories."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The voters in the latest configuration in the replica's log."""
@@ -5811,10 +5779,12 @@ class SurvivingReplica(_message.Message):
         needs_restart: _builtins.bool = ...,
         damaged_through: _builtins.int = ...,
         loaded: _builtins.bool = ...,
+        stopped: _builtins.bool = ...,
+        lacks_history: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "damaged_through", b"damaged_through", "detached", b"detached", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "loaded", b"loaded", "needs_restart", b"needs_restart", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "saved_index", b"saved_index", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "damaged_through", b"damaged_through", "detached", b"detached", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "lacks_history", b"lacks_history", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "loaded", b"loaded", "needs_restart", b"needs_restart", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "saved_index", b"saved_index", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "stopped", b"stopped", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -6200,12 +6170,20 @@ class InstallArchivedRequest(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     BASE_FIELD_NUMBER: _builtins.int
     CONTINUATION_FIELD_NUMBER: _builtins.int
+    RESERVE_OF_FIELD_NUMBER: _builtins.int
+    AFTER_FIELD_NUMBER: _builtins.int
     hash_begin: _builtins.int
     """The start of the shard's hash range, inclusive."""
     hash_end: _builtins.int
     """The end of the shard's hash range, exclusive."""
     first: _builtins.bool
     """Whether this is the first call. If true, the node discards the checkpoints from earlier calls."""
+    reserve_of: _builtins.int
+    """If nonzero, the node takes the next records from its own stopped replica of this shard, instead of `records`. After the last
+    ones, it installs them with that replica's later entries.
+    """
+    after: _builtins.bytes
+    """The `after` value of the previous response, if `reserve_of` is set. Empty in the first such call."""
     @_builtins.property
     def recovery(self) -> Global___ShardRecovery:
         """The shard to recover. Its `source` is the node that serves the request."""
@@ -6234,10 +6212,12 @@ class InstallArchivedRequest(_message.Message):
         records: _abc.Iterable[Global___ArchivedRecord] | None = ...,
         base: Global___ArchivedBase | None = ...,
         continuation: Global___Continuation | None = ...,
+        reserve_of: _builtins.int = ...,
+        after: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "continuation", b"continuation", "recovery", b"recovery"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "continuation", b"continuation", "first", b"first", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "records", b"records", "recovery", b"recovery"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "base", b"base", "continuation", b"continuation", "first", b"first", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "records", b"records", "recovery", b"recovery", "reserve_of", b"reserve_of"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -6325,12 +6305,17 @@ class InstallArchivedResponse(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    AFTER_FIELD_NUMBER: _builtins.int
+    after: _builtins.bytes
+    """The position from which the next call with `reserve_of` continues. Empty when the replica is installed."""
     def __init__(
         self,
+        *,
+        after: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

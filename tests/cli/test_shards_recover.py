@@ -68,6 +68,23 @@ async def test_without_a_terminal_a_repeated_recovery_keeps_no_less_than_was_agr
     assert (done.code, len(carried_out)) == ((Exit.REFUSED, 0) if refused else (Exit.DONE, 1)), done.err
 
 
+@pytest.mark.parametrize("flags", [(), ("--give-up",)])
+async def test_a_newer_copy_that_cannot_be_used_must_be_given_up(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...]
+) -> None:
+    carried_out = []
+    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
+    replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
+    corrupt = {"shard_id": 1, "last_index": 9, "unwell": "bad checksum", "detached": True}
+    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
+    node.answers["SurveyReplicas"] = [
+        {"node_id": "n1", "known": ["n1", "n2"], "replicas": [replica], "other_copies": [corrupt]}
+    ]
+    done = await asyncio.to_thread(called, *RECOVER[:-1], *flags, "--address", node.address, cwd=tmp_path)
+    assert (done.code, len(carried_out)) == ((Exit.DONE, 1) if flags else (Exit.REFUSED, 0)), done.err
+    assert "n1 has entries up to 9" in done.out + done.err
+
+
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
     (tmp_path / ("0" * 32)).mkdir()
     with pytest.raises(WrongUsage, match="no archive of this cluster"):

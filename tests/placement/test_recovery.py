@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from random import Random
 
@@ -73,6 +73,9 @@ def disaster(seed: int, stopped: Collection[str] = ()) -> Disaster | NothingSurv
         node, age = NodeId(f"stale{number}"), random.randint(0, newest)
         held = [shard for shard in history[age] if shard not in standing and random.random() < 0.5]
         stale = survey(node, history, age, random.randint(0, age), held, (node, *LOST[:2]))
+        if random.random() < 0.3:
+            system, *others = stale.replicas
+            stale = replace(stale, replicas=(system, *[replace(each, detached=True, stopped=True) for each in others]))
         if node not in stopped:
             surveys.append(stale)
             copies += [(node, shard, *history[age][shard]) for shard in held]

@@ -12,6 +12,7 @@ admin.py       AdminService of a node, and the operator's connection to it
 strikes.py     carries out the random disasters
 episodes.py    scripted disasters, by name
 archive_episodes.py  those in which an archive keeps its id
+copy_episodes.py  those in which the last copy of a range is in a replica of its parent
 file_episodes.py  those in which no running replica names a large file
 identity_episodes.py  those in which the archive holds another history
 isolation_episodes.py  those in which a command is isolated although the leader has run it

@@ -19,6 +19,7 @@ from chaos.sim.disasters.plan import (
     DisasterPlan,
     EverythingLost,
     MajorityLost,
+    OnlyVoterLost,
     Scripted,
     SourceLost,
 )
@@ -40,6 +41,8 @@ RUNAWAYS = 0.3
 """Share of the other seeds with a runaway command."""
 SOURCES_LOST = 0.3
 """Share of the majorities lost with an archive after which a source of the recovery is lost too."""
+ONLY_VOTERS_LOST = 0.25
+"""Share of the seeds that begin with a lost majority in which the survivor misses a split, and any source is lost next."""
 ENTRY_BY_ENTRY = Bound("core.archiving.logs", "READ_BYTES", 1)
 """Otherwise one object has a whole log of these runs, whatever its size is to be."""
 FAULTY = 0.4
@@ -71,6 +74,11 @@ def draw_disasters(seed: int) -> Scenario:
             disasters.insert(place + 1, lost)
             config = replace(archive.config, object_bytes=chance.choice((500, 2_000)))
             archive, bounds = replace(archive, config=config, request_ms=min(archive.request_ms, 20.0)), (ENTRY_BY_ENTRY,)
+    chance = streams.named("only voters lost")
+    if isinstance(first := disasters[0], MajorityLost) and chance.random() < ONLY_VOTERS_LOST:
+        first = replace(first, behind_ms=700.0, missed=(Change.SPLIT, Change.CHILD_MOVED), more=0)
+        disasters[:1] = first, OnlyVoterLost(after_ms=0.0, interrupts=True, patience_ms=chance.choice((0.0, 100.0, 300.0)))
+        limits = resized(limits, 4)  # the child has one replica beside the parent's voters, so it loses its majority too
     plan = DisasterPlan(tuple(disasters), RULES, source.random() < 0.7, source.choice((0.0, 0.0, 0.15)))
     drawn = draw_faults(streams, node_names(limits.nodes), 1, Theme.MIXED, steady=False) if source.random() < FAULTY else ()
     ordinary = tuple(fault for fault in drawn if isinstance(fault, ORDINARY))
@@ -116,7 +124,9 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
         uses_archive=episode.uses_archive,
         busy=plan.busy and not episode.quiet,
     )
-    limits = replace(resized(scenario.limits, episode.nodes), shards=episode.shards)
+    limits = replace(
+        resized(scenario.limits, episode.nodes), shards=episode.shards, replication_factor=episode.replication_factor
+    )
     bounds = (ENTRY_BY_ENTRY,) if episode.archive is SMALL_LOGS else ()
     return replace(scenario, limits=limits, faults=(), archive=archive, bounds=bounds, disasters=plan)
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters import (
     archive_episodes,
+    copy_episodes,
     file_episodes,
     identity_episodes,
     isolation_episodes,
@@ -56,6 +57,7 @@ class Episode:
     archive: ArchiveConfig | None
     uses_archive: bool
     quiet: bool
+    replication_factor: int
 
 
 EPISODES: dict[str, Episode] = {}
@@ -63,10 +65,18 @@ EPISODES: dict[str, Episode] = {}
 
 
 def _episode(
-    *, nodes: int = 3, shards: int = 1, archive: ArchiveConfig | None = None, uses_archive: bool = True, quiet: bool = False
+    *,
+    nodes: int = 3,
+    shards: int = 1,
+    archive: ArchiveConfig | None = None,
+    uses_archive: bool = True,
+    quiet: bool = False,
+    replication_factor: int = 3,
 ) -> Callable[[Script], Script]:
     def add(script: Script) -> Script:
-        EPISODES[script.__name__.replace("_", "-")] = Episode(script, nodes, shards, archive, uses_archive, quiet)
+        EPISODES[script.__name__.replace("_", "-")] = Episode(
+            script, nodes, shards, archive, uses_archive, quiet, replication_factor
+        )
         return script
 
     return add
@@ -442,6 +452,11 @@ _episode(archive=PROMPT)(survivor_episodes.unregistered_survivor_overtaken)
 _episode(archive=PROMPT, uses_archive=False)(survivor_episodes.cut_before_fork)
 _episode(quiet=True)(survivor_episodes.only_voter_loses_tail)
 _episode(quiet=True)(survivor_episodes.reserve_beside_rebuilt_parent)
+_episode(nodes=6, replication_factor=5, quiet=True)(copy_episodes.reserve_of_live_parent)
+_episode(nodes=6, replication_factor=5, archive=PROMPT, quiet=True)(copy_episodes.reserve_ahead_of_archive)
+_episode(nodes=4, quiet=True)(copy_episodes.reserve_set_aside)
+_episode(nodes=4, quiet=True)(copy_episodes.reserve_not_invited)
+_episode(nodes=4, quiet=True)(copy_episodes.ceded_range_lost)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.line_without_base_retained)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.repeated_fork_retained)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.lost_before_fork)

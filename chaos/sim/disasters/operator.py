@@ -28,7 +28,7 @@ from cluster.overview.calls import ask_one
 from cluster.overview.isolation import isolate
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.overview.status import overview_data
-from cluster.placement.recovery_plan import ShardRecovery
+from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import Plan, plan_restore
 
@@ -166,6 +166,7 @@ class DisasterOperator:
             return False
         self._types(f"moot shards recover --lost {names}: " + "; ".join(map(_described, plan.shards)))
         for each in plan.shards:
+            self._check_reserves(each)
             world.journals.agreed((each.start, each.end), each.kept)
             if each.keeps_unconfirmed:
                 world.journals.agreed((each.start, each.end), (each.from_line, each.commit_index), each.last_term)
@@ -178,6 +179,13 @@ class DisasterOperator:
         world.marks.update(f"recovered_from_{each.origin}" for each in plan.shards)
         world.marks.update("ranges_ceded" for each in plan.shards if each.cessions)
         return True
+
+    def _check_reserves(self, order: ShardRecovery) -> None:
+        """The operator's consent to an empty shard does not cover a reserve of its range that the plan fails to name."""
+        for node in self._machines.existing if order.origin is Origin.NOTHING else ():
+            reserves = node.core._held.reserved if node.up and node.name not in order.forfeited else []
+            if any(each.start < order.end and order.start < each.end for each in reserves):
+                raise Violation("losses", f"shard {order.shard} is to start empty, although {node.name} has a reserve of it")
 
     def _step_done(self, step: str) -> None:
         self._world.note("operator", "done", step)

@@ -68,6 +68,16 @@ class SourceLost(Disaster):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class OnlyVoterLost(Disaster):
+    """Any source of a recovery is destroyed while it is the only voter of its shard.
+
+    patience_ms: how long the recovery goes on after its first shard has a leader.
+    """
+
+    patience_ms: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class CommandHalts(Disaster):
     """A command halts some replicas of its shard.
 

@@ -16,6 +16,7 @@ from chaos.sim.disasters.plan import (
     Disaster,
     EverythingLost,
     MajorityLost,
+    OnlyVoterLost,
     SourceLost,
 )
 from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
@@ -38,6 +39,7 @@ AWAY_S = 1.5
 ELECTION_S = 0.8
 CHANGES_S = 6.0
 RESHIPPING_S = 4.0
+RECOVERY_S = 12.0
 STORE_FAILS_EARLIER_MS = 400.0
 
 
@@ -59,6 +61,8 @@ class Strikes:
             self._traffic.changes = True
         elif isinstance(disaster, SourceLost):
             await self._lose_source(disaster)
+        elif isinstance(disaster, OnlyVoterLost):
+            await self._lose_only_voter(disaster)
         elif isinstance(disaster, CommandHalts):
             await self._halt(disaster)
         elif isinstance(disaster, CommandRunsAway):
@@ -119,6 +123,24 @@ class Strikes:
         if sources and self._is_repairable([node for node in existing if node not in victims]):
             self._machines.destroy(victims)
             self._world.marks["sources_lost"] += 1
+
+    async def _lose_only_voter(self, disaster: OnlyVoterLost) -> None:
+        def victims() -> list[SimulatedNode]:
+            recovered = [each for each in self._replicas() if each.id != SYSTEM_SHARD and each.raft.configuration.lineage.forks]
+            alone = {each.node for each in recovered if each.leads and len(each.raft.configuration.voters) == 1}
+            existing = self._machines.existing
+            return [
+                each
+                for each in existing
+                if each.name in alone and self._is_repairable([node for node in existing if node is not each], reserves=True)
+            ]
+
+        with suppress(TimeoutError):
+            await asyncio.wait_for(until(lambda: bool(victims())), RECOVERY_S)
+        await asyncio.sleep(disaster.patience_ms / 1000)
+        if found := victims():
+            self._machines.destroy([self._source.choice(found)])
+            self._world.marks["only_voters_lost"] += 1
 
     async def _change(self, changes: tuple[Change, ...], behind: ShardReplica, voters: list[NodeId]) -> None:
         """Change a shard while one of its replicas is partitioned. Raises ClusterError."""
@@ -247,10 +269,14 @@ class Strikes:
     def _replicas(self) -> list[ShardReplica]:
         return [replica for node in self._machines.existing if node.up for replica in node.core.replicas.values()]
 
-    def _is_repairable(self, survivors: list[SimulatedNode]) -> bool:
-        """Whether the operator would have spare machines, and a system shard or an archive to begin with."""
+    def _is_repairable(self, survivors: list[SimulatedNode], *, reserves: bool = False) -> bool:
+        """Whether the operator would have spare machines, and a system shard or an archive to begin with.
+
+        reserves: whether a reserve of the system shard is enough.
+        """
         system = [node.core.replicas.get(SYSTEM_SHARD) for node in survivors if node.up]
         has_system = any(each is not None and each.raft.configuration.voters and not each.health.cause for each in system)
+        has_system |= reserves and any(SYSTEM_SHARD in node.core.recovery.reserved for node in survivors if node.up)
         return self._machines.spares >= 3 and (has_system or self._world.archives.was_complete)
 
 

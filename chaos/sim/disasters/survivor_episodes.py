@@ -99,8 +99,8 @@ async def source_lost_during_rebuild(stage: Stage) -> None:
 
 
 async def reserve_beside_rebuilt_parent(stage: Stage) -> None:
-    """N1 has a reserve from before a split, and has rebuilt only the parent when the source is destroyed. No plan may give up
-    the child without naming N1, and the reserve must stay until then.
+    """N1 has a reserve from before a split, and has rebuilt only the parent when the source is destroyed. Every plan must
+    continue the child from that reserve.
     """
     await stage.elect(FIRST, N3)
     await stage.elect(SYSTEM_SHARD, N2)
@@ -117,8 +117,8 @@ async def reserve_beside_rebuilt_parent(stage: Stage) -> None:
     stage.destroy(N2)
     for only in (frozenset[ShardId](), frozenset([SYSTEM_SHARD, FIRST])):
         plan = await stage.dry_run(N2, N3, only=only)
-        if not any(each.shard == child and f"{N1} has a reserve" in each.caution for each in plan.shards):
-            raise Violation("losses", f"a recovery gives up the reserve of shard {child} on {N1}, and does not say so")
+        if not any((each.shard, each.source, each.reserve_of) == (child, N1, FIRST) for each in plan.shards):
+            raise Violation("losses", f"a recovery gives up the reserve of shard {child} on {N1}")
 
 
 async def unregistered_survivor(stage: Stage) -> None:

@@ -14,8 +14,9 @@ unquiesce          wakes quiescent Raft groups, a few at a time
 lost_logs          takes down replicas that lost their logs, and gets them replaced
 survivors          describes this node's replicas to a recovery, and rejects a plan that would erase undeclared data
 quorum_recovery    makes a replica the only voter of a shard that has permanently lost its quorum
-archived_replicas  loads archived data into that replica beforehand
+archived_replicas  loads archived data, or a range of a reserve, into that replica beforehand
 reserves           keeps the replicas that a recovery removed until the shard has a second copy
 aside              moves a reserve to other keys to make way for a new replica, and back
+unapplied          finds the splits that a replica has logged but not applied
 unsurveyed         stops a node that a recovery did not know about, before its replicas are erased
 """

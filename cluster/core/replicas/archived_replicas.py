@@ -7,6 +7,8 @@ is older than a survivor, the entries after it are first staged in memory, and o
 Entries are appended as if a lost leader had sent them, but are not marked as committed, and are applied only after the
 recovery. A split among them therefore sees that this replica is a survivor and keeps the departing documents, and missing code
 does not block the recovery command.
+
+A stopped replica of an ancestor on this node can take the place of the archive. It is only read.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from cluster.core.replicas.held import HeldReplicas
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.quorum_recovery import NOBODY, QuorumRecovery
 from cluster.core.replicas.survivors import Survivors
-from cluster.errors import InvalidRequest, NoReplica, StaleConfiguration
+from cluster.errors import InvalidRequest, NoReplica, StaleConfiguration, StorageDamaged
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.surveys import Continuation
@@ -33,8 +35,10 @@ from cluster.raft.messages import AppendEntries, Configuration, HardState, Run, 
 from cluster.shard.messages.ready import InviteItem
 from cluster.shard.persistence.snapshot import Piece, ShardMetadata
 from cluster.shard.replica import ShardReplica
+from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import Shard
 from cluster.storage.history import erase_history
+from cluster.storage.keys import document_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +150,34 @@ class ArchivedReplicas:
         replica.isolations.log_changed(runs, turn.batch)
         held.save(replace(record, shard=replace(record.shard, start=order.start, end=order.end), first=configuration))
         held.open_again(order.shard)
+
+    def copy_reserve(
+        self, order: ShardRecovery, continuation: Continuation, ancestor: ShardId, after: bytes, now_ms: float
+    ) -> bytes:
+        """Take the next records of the shard's range from a stopped replica of an ancestor, as if they were those of a base.
+
+        Returns the `after` of the next call. After the last records, installs them with the ancestor's unapplied entries, and
+        returns b"". Raises StaleConfiguration.
+        """
+        salvage, pieces = self._survivors.read_stopped(ancestor, continuation.extent, after)
+        if pieces:
+            owned = [each for each in pieces if order.start <= key_hash(*document_of(each[0])) < order.end]
+            self.write(order, owned, now_ms)
+            return pieces[-1][0]
+        # After the split, the ancestor's indexes denote other entries than the shard's own.
+        splits = [index for at, index in salvage.splits if at <= order.start]
+        last, through = min([salvage.last_index, *splits]), min([continuation.extent.index, *splits])
+        try:
+            term, runs = salvage.unapplied(last)
+        except StorageDamaged as error:
+            raise StaleConfiguration(error.message) from error
+        lineage = salvage.configuration.lineage
+        lines = dict(zip(lineage.forks, lineage.numbers, strict=True))
+        for run in runs:
+            self.stage(order.shard, run, lines.get(run.first_index, 0))
+        base = BasePoint(salvage.applied, term, through, salvage.time_ms, lineage.until(salvage.applied), len(runs))
+        self.install(order, continuation, base, now_ms)
+        return b""
 
     def append(
         self, shard: ShardId, recovered: LogIndex, run: Run, now_ms: float, vacated: tuple[NodeId, ...] = (), line: int = 0

@@ -4,6 +4,8 @@ A node stores one log per shard id. Before it accepts an invitation, it therefor
 (`keys.aside`), one slice per turn. A single batch then erases the original and records that the copy is the reserve. Moving it
 back works the same way. If the node restarts during a copy, the copy starts again.
 
+A running replica can be copied aside too. It is suspended during the copy, and keeps its data.
+
 Invariant: the records on disk always refer to one complete copy of the reserve.
 """
 
@@ -16,10 +18,10 @@ from msgspec.structs import replace
 
 from cluster.core import node_metadata
 from cluster.core.context import CoreContext
-from cluster.core.node_metadata import Aside, Phase
+from cluster.core.node_metadata import Aside, Held, Phase
 from cluster.core.replicas.held import HeldReplicas
 from cluster.errors import StorageDamaged
-from cluster.ids import LogIndex, ShardId, Term
+from cluster.ids import ShardId, Term
 from cluster.shard.model.files import Files
 from cluster.shard.persistence.snapshot import erase_stored
 from cluster.shard.salvage import ReadSalvage, Salvage, Unsalvageable
@@ -60,6 +62,19 @@ class ReservesAside:
             self._salvages.pop(shard, None)
             self._begin(Aside(self._held.reserves[shard], Phase.LEAVING))
 
+    def copy_aside(self, reserve: Held) -> None:
+        """Suspend a running replica, and start copying it aside as this reserve, in place of any earlier one.
+
+        The replica's own record and data do not change, so a restart discards the partial copy and opens the replica.
+        """
+        shard = reserve.shard.shard
+        self._replicas[shard].checkpoint(self._turn)
+        self._held.stop(shard)
+        self._held.open_again(shard)
+        self._held.suspended.add(shard)
+        self._salvages.pop(shard, None)
+        self._begin(Aside(reserve, Phase.LEAVING))
+
     def put_back(self, shard: ShardId) -> None:
         """Erase the replica that took a reserve's place, and start to move the reserve back."""
         if shard in self._moving:
@@ -85,13 +100,16 @@ class ReservesAside:
 
     def found_unreadable(self, shard: ShardId, why: str) -> None:
         """Mark a reserve as corrupt, so that no recovery continues from it."""
-        self._salvages[shard] = Unsalvageable(why, 0, LogIndex(0))
+        known = self.salvage(shard)
+        if isinstance(known, Salvage):
+            self._salvages[shard] = known.as_corrupt(why)
 
     def erase(self, shard: ShardId) -> None:
         """Erase the copy of a shard that is set aside."""
         erase_stored(keys.aside(shard), self._turn.batch)
         node_metadata.forget_aside(self._turn.batch, shard)
         del self._held.aside[shard]
+        self._held.suspended.discard(shard)
         self._moving.pop(shard, None)
         self._salvages.pop(shard, None)
 
@@ -110,9 +128,12 @@ class ReservesAside:
     def _is_outdated(self, shard: ShardId) -> bool:
         """Whether the original was released or revived during the copy."""
         aside = self._held.aside[shard]
-        return aside.phase is Phase.LEAVING and self._held.reserves.get(shard) != aside.reserve
+        is_stopped = shard in self._held.suspended or self._held.reserves.get(shard) == aside.reserve
+        return aside.phase is Phase.LEAVING and not is_stopped
 
     def _step(self, shard: ShardId) -> None:
+        if shard in self._held.suspended and not self._held.is_written(shard):
+            return
         returns = self.is_returning(shard)
         source, target = (keys.aside(shard), shard) if returns else (shard, keys.aside(shard))
         slices = self._moving[shard]
@@ -138,14 +159,21 @@ class ReservesAside:
             self._rest(shard)
             self.found_unreadable(shard, why)
         else:
-            self._held.erase_reserve(shard)
+            self._erase_original(shard)
             self.erase(shard)
 
     def _rest(self, shard: ShardId) -> None:
-        """Erase the data under the shard's own keys, leaving only the copy that is set aside."""
+        """End a copy, so that the reserve is the data that is set aside."""
         del self._moving[shard]
-        self._held.erase_reserve(shard)
+        self._erase_original(shard)
         self._save(replace(self._held.aside[shard], phase=Phase.ASIDE))
+
+    def _erase_original(self, shard: ShardId) -> None:
+        """Erase the data under the shard's own keys. A suspended replica keeps its data, and resumes instead."""
+        if shard in self._held.suspended:
+            self._held.suspended.remove(shard)
+        else:
+            self._held.erase_reserve(shard)
 
     def _begin(self, aside: Aside) -> None:
         self._save(aside)

@@ -68,6 +68,8 @@ class HeldReplicas:
         """The stopped replicas to reopen, each with the last batch emitted before it stopped. A replica reopens after a later
         batch, which contains its changes.
         """
+        self.suspended: set[ShardId] = set()
+        """The replicas in `reopening` that stay stopped while their data is copied aside."""
         for shard, record in records.items():
             self._liveness.floor_term(shard, record.term)
             self._index(record)
@@ -150,9 +152,13 @@ class HeldReplicas:
         """Schedule a stopped replica to be reopened from disk once this turn's changes are written."""
         self.reopening[shard] = self._outbox.written
 
+    def is_written(self, shard: ShardId) -> bool:
+        """Return whether the storage engine has the last changes of a replica in `reopening`."""
+        return self._outbox.written > self.reopening[shard]
+
     def take_reopening(self) -> list[ShardId]:
         """Remove and return the stopped replicas that the caller must reopen now."""
-        due = [shard for shard, written in self.reopening.items() if self._outbox.written > written]
+        due = [shard for shard in self.reopening if self.is_written(shard) and shard not in self.suspended]
         for shard in due:
             del self.reopening[shard]
         return due

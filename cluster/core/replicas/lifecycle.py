@@ -41,7 +41,7 @@ from cluster.shard.messages.ready import AbsentItem, InquiryItem, InviteItem, Ra
 from cluster.shard.persistence.split_data import forget_staged
 from cluster.shard.removal import removal_of
 from cluster.shard.replica import ShardReplica
-from cluster.shardmap.map import ShardMap
+from cluster.shardmap.map import Shard, ShardMap
 
 STRAYS_MAX = 64
 """The maximum number of buffered messages for replicas that are not running yet.
@@ -164,7 +164,9 @@ class ReplicaLifecycle:
         # After two recoveries, the earlier reserve may be the better one.
         if shard not in self._held.reserves or self._survivors.prefers_aside(shard):
             return False
-        self._aside.set_aside(shard)
+        # The earlier reserve would be overwritten. If a split-off shard still depends on it, the invitation has to wait.
+        if not self._reserves.is_aside_needed(shard, max(record.shard.end, item.shard.end)):
+            self._aside.set_aside(shard)
         return True
 
     def create(self, item: InviteItem, now_ms: float) -> None:
@@ -301,7 +303,13 @@ class ReplicaLifecycle:
                 continue
             if known == replica.shard:
                 replica.shard = known  # share equal objects to save memory across thousands of shards
+            self._check_reported(replica, known)
             self._check_named(known.shard)
+
+    def _check_reported(self, replica: ShardReplica, known: Shard) -> None:
+        """Have even an idle leader report its placement if the map is behind: a recovery of the system shard can revert it."""
+        if replica.leads and known.configured < replica.raft.committed_configured_index:
+            self._schedule.moved[replica.id] = None
 
     def _check_named(self, shard: ShardId) -> None:
         known = self._router.map.get(shard)

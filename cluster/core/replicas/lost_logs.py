@@ -144,7 +144,7 @@ class LostLogs:
 
     def found_unreadable(self, shard: ShardId, salvage: Salvage, why: str) -> None:
         """Mark a lost replica as having a corrupt checkpoint, so that no recovery continues from it."""
-        self._salvages[shard] = Unsalvageable(why, salvage.configuration.lineage.line, max(salvage.saved, salvage.last_index))
+        self._salvages[shard] = salvage.as_corrupt(why)
 
     def mend(self) -> None:
         """Reopen each sole voter that needs none of its corrupt entries. Called at every heartbeat."""

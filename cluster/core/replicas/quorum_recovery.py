@@ -30,6 +30,7 @@ from cluster.core.context import CoreContext
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.held import HeldReplicas
 from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.survivors import Survivors, surviving
 from cluster.errors import (
     InvalidRequest,
@@ -66,6 +67,7 @@ class QuorumRecovery:
         context: CoreContext,
         held: HeldReplicas,
         lost_logs: LostLogs,
+        reserves: Reserves,
         aside: ReservesAside,
         survivors: Survivors,
         agreed: Sequence[Continuation],
@@ -82,6 +84,7 @@ class QuorumRecovery:
         self._replica_changed = context.replica_changed
         self._held = held
         self._lost_logs = lost_logs
+        self._reserves = reserves
         self._aside = aside
         self._survivors = survivors
         self._agreed = {each.shard: each for each in agreed}
@@ -129,7 +132,7 @@ class QuorumRecovery:
             self._ceilings(),
             frozenset(self._peers),
             tuple(self._agreed.values()),
-            tuple(self._survivors.stranded()),
+            self._survivors.other_copies(),
         )
 
     def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:
@@ -229,6 +232,16 @@ class QuorumRecovery:
         self._held.save(msgspec.structs.replace(record, replica=replica, highest=replica, reserve=False))
         self._held.open_again(shard)
         return True
+
+    def preserve(self, order: ShardRecovery, end: int, now_ms: float) -> None:
+        """Keep a reserve of a replica whose hashes from `end` onward the order deletes. The copy is done once `is_settled`.
+
+        Raises QuorumStands.
+        """
+        replica = self._replicas.get(order.shard)
+        if replica is not None and replica.replica != order.replica and end < replica.cache.interval[1]:
+            self.lost_members(replica, order.vacated, now_ms)
+            self._reserves.preserve(order.shard, end, order.term)
 
     def is_needed(self, shard: ShardId) -> bool:
         """Whether only a recovery can replace the lost replica of this shard."""

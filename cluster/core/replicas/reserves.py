@@ -7,6 +7,9 @@ shard. Surveys report a reserve like a replica whose log is lost, and a later re
 
 If the node is invited to the shard again, the reserve is set aside for the new replica (`cluster.core.replicas.aside`).
 
+A recovery also deletes a part of its source, if that predates a split whose child continues from another source. While the
+child has only one copy, the source is first copied aside as a reserve.
+
 Invariant: a reserve is kept until its range has a complete second copy: either the shard map shows two voters for all of it, or
 this node's new replica has everything up to the recovery.
 """
@@ -19,8 +22,10 @@ from cluster.core.context import CoreContext
 from cluster.core.node_metadata import Held, Phase
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.held import HeldReplicas, halted_at, is_unsettled
+from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.placement.recovery_sources import skips_terms
+from cluster.shard.salvage import Salvage
 from cluster.shardmap.map import Shard
 
 NO_REPLICA = ReplicaId(0)
@@ -64,6 +69,37 @@ class Reserves:
         self._liveness.accept(shard)
         return True
 
+    def preserve(self, shard: ShardId, end: int, term: Term) -> None:
+        """Start copying a replica aside before a recovery in `term` deletes its hashes from `end` onward.
+
+        Does nothing if those hashes have two copies elsewhere, or if the copy exists already.
+        """
+        record, replica = self._held.records[shard], self._replicas[shard]
+        raft, copied = replica.raft, self._aside.salvage(shard)
+        if replica.health.damaged or replica.health.diverged or not raft.configuration.voters:
+            return
+        if self._is_spare(end, record.shard.end) or self.is_aside_needed(shard, record.shard.end):
+            return
+        log_end = raft.term_of(raft.last_index), raft.last_index
+        if not isinstance(copied, Salvage) or (copied.last_term, copied.last_index) != log_end:
+            reserve = replace(record, replica=NO_REPLICA, lost=record.replica, why=_WHY, reserve=True)
+            self._aside.copy_aside(replace(reserve, term=max(record.term, term), halted_at=halted_at(replica)))
+
+    def is_aside_needed(self, shard: ShardId, end: int) -> bool:
+        """Return whether the reserve that is set aside has hashes from `end` onward that lack a second copy."""
+        aside = self._held.aside.get(shard)
+        return aside is not None and not self._is_spare(end, aside.reserve.shard.end)
+
+    def _is_spare(self, start: int, end: int) -> bool:
+        """Return whether every shard in a split-off range has a second voter, or is served by this node."""
+        shards = self._router.map.starting_in(start, end)
+        is_mapped = bool(shards) and shards[0].start == start
+        return start >= end or (is_mapped and all(self._has_second_voter(each) or self._is_local(each) for each in shards))
+
+    def _is_local(self, shard: Shard) -> bool:
+        replica = self._replicas.get(shard.shard)
+        return replica is not None and replica.serves and not is_unsettled(replica)
+
     def release(self) -> None:
         """Erase the reserves that are no longer needed. Called in each housekeeping round."""
         for shard, record in list(self._held.reserves.items()):
@@ -79,7 +115,8 @@ class Reserves:
         if replica is None or is_unsettled(replica) or replica.stored.expects_history or replica.stored.ahead_of_log:
             return False
         is_recovered = not skips_terms(replica.raft.term_of(replica.raft.last_index), reserve.term)
-        return is_recovered and replica.health.may_lead and replica.cache.interval[1] >= reserve.shard.end
+        is_whole = is_recovered and replica.health.may_lead and replica.cache.interval[1] >= reserve.shard.end
+        return is_whole and not any(unapplied_splits(replica))
 
     def _is_replicated(self, reserve: Held) -> bool:
         """Whether the shard, and every shard split off it since, has a second voter."""

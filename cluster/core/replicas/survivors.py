@@ -1,7 +1,7 @@
 """Describes this node's replicas to a recovery, and rejects a plan that would erase more data than it declares.
 
-A replica counts even if it is not running or has no configuration. If a reserve is set aside for it, whichever has the newer
-log counts.
+A replica counts even if it is not running or has no configuration. If a reserve is set aside for it, both copies count. The
+shard itself can continue only from the better one: the newer of those that are not corrupt.
 
 Invariant: a recovery proceeds only if no local replica has newer data for a hash range than that range's source, unless the
 plan lists the replica as forfeited. This check is independent of the planner's logic.
@@ -10,7 +10,6 @@ plan lists the replica as forfeited. This check is independent of the planner's 
 from __future__ import annotations
 
 import dataclasses
-from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -21,15 +20,22 @@ from cluster.core.node_metadata import Held
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.held import HeldReplicas, halted_at
 from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.unapplied import READ_BYTES, unapplied_splits
 from cluster.errors import NoReplica, StaleConfiguration, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
-from cluster.placement.surveys import Continuation, DocumentEntry, LoggedSplit, StrandedReserve, SurvivingReplica
+from cluster.placement.surveys import (
+    Continuation,
+    Continuations,
+    DocumentEntry,
+    Extent,
+    LoggedSplit,
+    StoredCopy,
+    SurvivingReplica,
+)
 from cluster.raft.configuration import highest_of, members_of
-from cluster.raft.core import Raft
-from cluster.raft.messages import Configuration, Run
+from cluster.raft.messages import Configuration
 from cluster.shard.health import HealthEvent
 from cluster.shard.model.document import decode_head
-from cluster.shard.model.entries import SPLIT_MARK, decode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage, Unsalvageable
 from cluster.shardmap.hashing import key_hash
@@ -37,8 +43,6 @@ from cluster.shardmap.map import Shard
 from cluster.storage.records import RecordStore
 from cluster.storage.refused_heals import RefusedHeal
 
-READ_BYTES = 1024 * 1024
-"""The size of one read of entries or checkpoints."""
 ReadRecord = Callable[[DocumentId], bytes | None]
 
 
@@ -65,37 +69,50 @@ class Survivors:
         self._refused_heals = refused_heals
 
     def surveyed(self) -> tuple[SurvivingReplica, ...]:
-        """Describe all replicas that hold data, including the details that only the planner needs."""
-        refused = []
-        with suppress(StorageDamaged):  # a corrupt note must not exclude the last copy from a recovery
-            refused = self._refused_heals()
-        stored = filter(None, map(self._stored, sorted(self._held.records)))
-        return tuple([self._detailed(each, refused) for each in stored])
+        """Describe the best copy of each shard on this node, including the details that only the planner needs."""
+        refused = self._readable_refusals()
+        return tuple([each for shard in sorted(self._held.records) for each in self._copies(shard, refused)[:1]])
 
-    def stranded(self) -> Iterator[StrandedReserve]:
-        """Yield the hash ranges that a reserve covers beyond the newer replica for which it was set aside."""
-        for shard, aside in sorted(self._held.aside.items()):
-            salvage, shown = self._aside.salvage(shard), self._stored(shard)
-            if isinstance(salvage, Salvage) and shown is not None:
-                reserve = _salvaged(aside.reserve, salvage)
-                if shown.end < reserve.end and reserve.extent.index:
-                    yield StrandedReserve(shard, shown.end, reserve.end, reserve.line, reserve.extent.index)
+    def other_copies(self) -> tuple[SurvivingReplica, ...]:
+        """Describe the copies that `surveyed` leaves out."""
+        refused = self._readable_refusals()
+        return tuple([each for shard in sorted(self._held.aside) for each in self._copies(shard, refused)[1:]])
+
+    def _readable_refusals(self) -> list[RefusedHeal]:
+        with suppress(StorageDamaged):  # a corrupt note must not exclude the last copy from a recovery
+            return self._refused_heals()
+        return []
 
     def check_covered(self, continuations: Sequence[Continuation]) -> None:
-        """Raise StaleConfiguration if a local replica of one of these shards has newer data than its planned replacement."""
-        ranged = sorted([each for each in continuations if each.end], key=lambda each: each.start)
-        starts, ends = [each.start for each in ranged], [each.end for each in ranged]
-        for own in continuations:
-            if self._node in own.forfeited or (replica := self._stored(own.shard)) is None:
+        """Raise StaleConfiguration if any copy on this node has more of a range than the source that continues it."""
+        sources = Continuations(continuations)
+        for shard, record in self._held.records.items():
+            if not sources.concern(shard, record.shard.start, self._widest_end(record)):
                 continue
-            start = self._held.records[own.shard].shard.start
-            overlapping = ranged[bisect_right(ends, start) : bisect_left(starts, replica.end)]
-            # A descendant's log includes everything that this replica had of the descendant's range.
-            for each in [own, *[each for each in overlapping if each.log_start <= start]]:
-                if replica.has_more_than(each.extent):
-                    has = f"{self._node} has entries of shard {own.shard} up to {replica.extent.index}"
+            for replica in self._copies(shard, []):
+                for each in sources.losing(StoredCopy(self._node, record.shard.start, replica)):
+                    has = f"{self._node} has entries of shard {shard} up to {replica.extent.index}"
                     keeps = f"the plan would erase them and continue shard {each.shard} from entry {each.extent.index}"
                     raise StaleConfiguration(f"{has}: {keeps}", index=replica.extent.index)
+
+    def _widest_end(self, record: Held) -> int:
+        aside = self._held.aside.get(record.shard.shard)
+        return max(record.shard.end, 0 if aside is None else aside.reserve.shard.end)
+
+    def read_stopped(self, shard: ShardId, extent: Extent, after: bytes) -> tuple[Salvage, list[tuple[bytes, bytes]]]:
+        """Return the stopped copy of a shard that ends at `extent`, and its next records after the name `after`.
+
+        Raises StaleConfiguration if that copy is gone or turns out to be corrupt.
+        """
+        aside = self._set_aside(shard)
+        is_aside = aside is not None and aside.extent == extent and not aside.is_corrupt
+        found = aside if is_aside else self._in_place(shard)
+        if found is None or not found.stopped or found.extent != extent:
+            raise StaleConfiguration(f"{self._node} no longer has a reserve of shard {shard} up to entry {extent.index}")
+        try:
+            return self._read_salvage(shard, after, is_aside=is_aside)
+        except (NoReplica, StorageDamaged) as error:
+            raise StaleConfiguration(error.message) from error
 
     def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:
         """Read a replica's next checkpoints after the name `after`, and return the last name, or b"" at the end.
@@ -105,7 +122,8 @@ class Survivors:
         """
         replica = self._replicas.get(shard)
         if replica is None or self.prefers_aside(shard):
-            return self._verify_salvage(shard, after)
+            _, pieces = self._read_salvage(shard, after, is_aside=self.prefers_aside(shard))
+            return pieces[-1][0] if pieces else b""
         try:
             if not after:
                 _read_unapplied(replica)
@@ -120,14 +138,13 @@ class Survivors:
             self._replica_changed(replica, now_ms)
             raise
 
-    def _verify_salvage(self, shard: ShardId, after: bytes) -> bytes:
-        """Like `verify`, for a stopped replica. Salvaging it has already read all its entries."""
-        is_aside = self.prefers_aside(shard)
+    def _read_salvage(self, shard: ShardId, after: bytes, *, is_aside: bool) -> tuple[Salvage, list[tuple[bytes, bytes]]]:
+        """Return a stopped copy and its next records. Its entries were already read. Raises NoReplica and StorageDamaged."""
         salvage = self._aside.salvage(shard) if is_aside else self._lost_logs.salvage(shard)
         if not isinstance(salvage, Salvage):
             raise NoReplica(f"node {self._node} has no usable replica of shard {shard}")
         try:
-            return _read_records(salvage.records, after)
+            return salvage, salvage.records.scan_all(salvage.records.generation, after, READ_BYTES)
         except StorageDamaged as error:
             if is_aside:
                 self._aside.found_unreadable(shard, error.message)
@@ -136,22 +153,23 @@ class Survivors:
             raise
 
     def prefers_aside(self, shard: ShardId) -> bool:
-        """Whether a reserve that is set aside is this node's best copy of a shard. Raises like `_stored`."""
-        return self._better_aside(shard) is not None
+        """Return whether a reserve that is set aside is this node's best copy of a shard. Raises what `_in_place` raises."""
+        aside = self._set_aside(shard)
+        if aside is None:
+            return False
+        successor = self._in_place(shard)
+        return successor is None or (not aside.is_corrupt and (successor.is_corrupt or aside.newness > successor.newness))
 
-    def _better_aside(self, shard: ShardId) -> SurvivingReplica | None:
+    def _copies(self, shard: ShardId, refused: list[RefusedHeal]) -> list[SurvivingReplica]:
+        """Return this node's copies of a shard, best first. Raises StaleConfiguration while one is about to be opened."""
+        found = [(self._in_place(shard), False), (self._set_aside(shard), True)]
+        ordered = reversed(found) if self.prefers_aside(shard) else found
+        return [self._detailed(each, refused, is_aside=is_aside) for each, is_aside in ordered if each is not None]
+
+    def _set_aside(self, shard: ShardId) -> SurvivingReplica | None:
         salvage = self._aside.salvage(shard)
-        if not isinstance(salvage, Salvage) or not salvage.last_index:
-            return None
-        found, successor = _salvaged(self._held.aside[shard].reserve, salvage), self._in_place(shard)
-        return found if successor is None or found.newness >= successor.newness else None
-
-    def _stored(self, shard: ShardId) -> SurvivingReplica | None:
-        """Describe the best local copy of a shard, if any.
-
-        Raises StaleConfiguration while its replica is about to be opened.
-        """
-        return self._better_aside(shard) or self._in_place(shard)
+        found = None if salvage is None else _salvaged(self._held.aside[shard].reserve, salvage)
+        return found if found is not None and found.extent.index else None
 
     def _in_place(self, shard: ShardId) -> SurvivingReplica | None:
         record, replica = self._held.records.get(shard), self._replicas.get(shard)
@@ -169,11 +187,11 @@ class Survivors:
             return None
         return found if found.extent.index or not found.detached else None
 
-    def _detailed(self, found: SurvivingReplica, refused: list[RefusedHeal]) -> SurvivingReplica:
-        replica, is_aside = self._replicas.get(found.shard), self.prefers_aside(found.shard)
+    def _detailed(self, found: SurvivingReplica, refused: list[RefusedHeal], *, is_aside: bool) -> SurvivingReplica:
+        replica = self._replicas.get(found.shard)
         if replica is not None and not is_aside:
             outvoted = *self._outvoted(replica.shard, replica.cache.stored, refused), *_overruled_commands(replica)
-            return dataclasses.replace(found, splits=tuple(_unapplied_splits(replica)), outvoted=outvoted)
+            return dataclasses.replace(found, splits=tuple(unapplied_splits(replica)), outvoted=outvoted)
         salvage = self._aside.salvage(found.shard) if is_aside else self._lost_logs.salvage(found.shard)
         if not isinstance(salvage, Salvage):
             return found
@@ -210,6 +228,7 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
         applied=max(replica.applied, raft.snapshot.index),
         saved=max(replica.cache.written_through, replica.stored.newest_entry if replica.stored.ahead_of_log else LogIndex(0)),
         needs_restart=is_sound and not (health.may_lead or halted),
+        lacks_history=replica.stored.lacking is not None,
     )
 
 
@@ -222,12 +241,13 @@ def _salvaged(record: Held, salvage: Salvage | Unsalvageable) -> SurvivingReplic
         found = dataclasses.replace(
             found, commit_index=salvage.applied, applied=salvage.applied, damaged_through=salvage.damaged_through
         )
+        found = dataclasses.replace(found, lacks_history=salvage.lacks_history)
         if record.reserve and record.halted_at:
             found = dataclasses.replace(found, unwell=f"it has halted at entry {record.halted_at}", halted_at=record.halted_at)
     else:
         found = _configured(shard.shard, Configuration(()), record.term, Term(0), LogIndex(0))
         found = dataclasses.replace(found, unwell=salvage.why, line=salvage.line)
-    return dataclasses.replace(found, end=shard.end, saved=salvage.saved, detached=True)
+    return dataclasses.replace(found, end=shard.end, saved=salvage.saved, detached=True, stopped=True)
 
 
 def _configured(shard: ShardId, now: Configuration, term: Term, last_term: Term, last_index: LogIndex) -> SurvivingReplica:
@@ -259,14 +279,6 @@ def _overruled_commands(replica: ShardReplica) -> Iterator[DocumentEntry]:
             yield DocumentEntry(str(DocumentId(*name)), isolation.index)
 
 
-def _unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:
-    """Yield the values of `SurvivingReplica.splits`. The planner needs all of them, however long the log is."""
-    for run in _readable(replica.raft, LogIndex(max(replica.applied, replica.raft.snapshot.index) + 1)):
-        for index, payload in enumerate(run.payloads, run.first_index):
-            if payload and payload[0] == SPLIT_MARK and (at := decode_split(payload).split.at) > replica.cache.interval[0]:
-                yield LoggedSplit(at, LogIndex(index))
-
-
 def _read_records(records: RecordStore, after: bytes) -> bytes:
     """Read the next checkpoints and return the last name, or b"" at the end. Raises StorageDamaged."""
     pieces = records.scan_all(records.generation, after, READ_BYTES)
@@ -279,16 +291,3 @@ def _read_unapplied(replica: ShardReplica) -> None:
     first = max(replica.applied, raft.snapshot.index, replica.cache.written_through) + 1
     while first <= raft.last_index:
         first = raft.entries(LogIndex(first), raft.last_index, READ_BYTES)[-1].last_index + 1
-
-
-def _readable(raft: Raft, first: LogIndex) -> Iterator[Run]:
-    """Yield the entries from `first` onward, skipping corrupt ones, which a replica never applies."""
-    is_damaged = False
-    while first <= raft.last_index:
-        try:
-            runs = raft.entries(first, first if is_damaged else raft.last_index, READ_BYTES)
-        except StorageDamaged:
-            first, is_damaged = LogIndex(first + 1) if is_damaged else first, True
-        else:
-            yield from runs
-            first = LogIndex(runs[-1].last_index + 1)

@@ -45,10 +45,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "ceilings": {"replica_id": ceilings.replica, "term": ceilings.term, "version": ceilings.version},
         "peers": sorted(survey.peers),
         "agreed": [_continuation_row(each) for each in survey.agreed],
-        "stranded": [
-            {"shard_id": each.shard, "start": each.start, "end": each.end, "line": each.line, "last_index": each.last_index}
-            for each in survey.stranded
-        ],
+        "other_copies": [_replica_row(replica) for replica in survey.other_copies],
         "codes": [code_hash for code_hash in request.get("codes", ()) if _has_bundle(context, code_hash)],
         "evidence": None if request.get("archive") is None else _evidence_row(context, request["archive"]),
     }
@@ -153,8 +150,8 @@ async def install_code(context: AdminContext, request: Row) -> Row:
 
 
 async def install_archived(context: AdminContext, request: Row) -> Row:
-    """AdminService.InstallArchived: install a base backup from the archive, over several calls. Raises InvalidRequest."""
-    core, base = context.core, request["base"]
+    """AdminService.InstallArchived: install a base backup or a range of a reserve, in several calls. Raises InvalidRequest."""
+    core = context.core
     order = replace(_own_recovery(context, request), start=request["hash_begin"], end=request["hash_end"])
     if not (order.start < order.end <= HASH_SPACE if order.shard else order.start == order.end == 0):
         raise InvalidRequest(f"shard {order.shard} cannot own the hashes from {order.start} to {order.end}")
@@ -163,10 +160,23 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
     continuation = _continuation_of(request["continuation"])
     if request["first"]:
         await _revive(context, order.shard, order.vacated)  # the old state is kept until the base is complete
+        await _preserve(context, order, order.end)
         try:
             core.archived_replicas.begin(order, continuation, context.monotonic_ms())
         finally:
             await make_durable(context)  # it may have erased an old replica
+    after = b""
+    if ancestor := ShardId(request.get("reserve_of", 0)):
+        after = core.archived_replicas.copy_reserve(order, continuation, ancestor, request["after"], context.monotonic_ms())
+    else:
+        _write_base(context, order, continuation, request)
+    await make_durable(context)
+    await wait_until(lambda: order.shard in core.replicas)
+    return {"after": after}
+
+
+def _write_base(context: AdminContext, order: ShardRecovery, continuation: Continuation, request: Row) -> None:
+    core, base = context.core, request["base"]
     records = [(row["name"], row["body"]) for row in request["records"]]
     core.archived_replicas.write(order, records, context.monotonic_ms())
     if base is not None:
@@ -174,9 +184,6 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
         lineage.check()
         point = BasePoint(base["index"], base["term"], base["through"], base["time_ms"], lineage, base["staged"])
         core.archived_replicas.install(order, continuation, point, context.monotonic_ms())
-    await make_durable(context)
-    await wait_until(lambda: order.shard in core.replicas)
-    return {}
 
 
 async def append_archived(context: AdminContext, request: Row) -> Row:
@@ -207,6 +214,15 @@ async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, 
         await wait_until(lambda: recovery.is_settled)
 
 
+async def _preserve(context: AdminContext, order: ShardRecovery, end: int) -> None:
+    """Keep a reserve of the replica if the order deletes its hashes from `end` onward. Raises QuorumStands."""
+    recovery = context.core.recovery
+    recovery.preserve(order, end, context.monotonic_ms())
+    if not recovery.is_settled:
+        await make_durable(context)
+        await wait_until(lambda: recovery.is_settled)
+
+
 def _own_recovery(context: AdminContext, request: Row) -> ShardRecovery:
     """Return the shard recovery in a request. Raises InvalidRequest unless this node is its source."""
     if request["recovery"] is None:
@@ -226,6 +242,8 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
     """
     core, recovery = context.core, _own_recovery(context, request)
     await _revive(context, recovery.shard, recovery.vacated)
+    if deleted := [each.at for each in recovery.cessions if not each.creates]:
+        await _preserve(context, recovery, min(deleted))
     core.recovery.recover(recovery, context.monotonic_ms())
     context.loop.wake()
 
@@ -303,6 +321,8 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "needs_restart": replica.needs_restart,
         "damaged_through": replica.damaged_through,
         "loaded": replica.loaded,
+        "stopped": replica.stopped,
+        "lacks_history": replica.lacks_history,
     }
 
 

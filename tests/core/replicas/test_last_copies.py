@@ -13,7 +13,8 @@ from cluster.archive.names import LOGS, BaseName
 from cluster.errors import ArchiveDamaged, NothingSurvives, StaleConfiguration
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin
-from cluster.placement.surveys import ArchivedHistory, Ceilings, ShardStart, StrandedReserve, Survey, SurvivingReplica
+from cluster.placement.recovery_sources import Sources
+from cluster.placement.surveys import ArchivedHistory, Ceilings, ShardStart, Survey, SurvivingReplica
 from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import HASH_SPACE
@@ -100,15 +101,41 @@ def test_the_plan_says_that_the_archive_replaces_the_history_of_a_survivor():
     assert "command history" not in loaded.caution
 
 
-def test_the_plan_names_a_reserve_that_has_more_of_a_child_than_its_source():
-    rebuilt = replica(1, 30, ("n1", "n2", "n3"), HALF, fork=21)
-    surveys = [replace(survey(rebuilt), stranded=(StrandedReserve(1, HALF, HASH_SPACE, 0, 20),))]
-    for only in ((), (1,), (2,)):
-        plan = plan_recovery(surveys, LOST, frozenset(only))
-        assert [each.shard for each in plan.shards if "n1 has a reserve" in each.caution] == [2] == list(plan.dead)
-    for last, named in ((19, ("n1",)), (20, ())):
-        archived = [replace(WHOLE_IN_ARCHIVE[0], last_index=last)]
-        assert plan_recovery(surveys, LOST, archived=archived).shards[-1].stranded == named
+def reserve(last, **changes):
+    """A reserve of shard 1 from before its split."""
+    return replace(replica(1, last, ("n1", "n2", "n3"), HASH_SPACE), detached=True, stopped=True, **changes)
+
+
+@pytest.mark.parametrize("voters", [("n1",), ("n1", "n2", "n3")], ids=["parent with a quorum", "parent without"])
+def test_a_child_continues_from_a_reserve_of_its_parent_unless_the_archive_has_as_much(voters):
+    surveys = [replace(survey(replica(1, 30, voters, HALF, fork=21)), other_copies=(reserve(20),))]
+    for only in ((), (2,)):
+        child = plan_recovery(surveys, LOST, frozenset(only)).shards[-1]
+        assert (child.shard, child.origin, child.reserve_of, child.kept) == (2, Origin.RESERVE, 1, (0, 20))
+    for last, origin in ((19, Origin.RESERVE), (20, Origin.ARCHIVE)):
+        child = plan_recovery(surveys, LOST, archived=[replace(WHOLE_IN_ARCHIVE[0], last_index=last)]).shards[-1]
+        assert (child.origin, child.forfeited) == (origin, ())
+
+
+def test_a_corrupt_reserve_with_more_of_a_child_than_the_archive_is_named():
+    surveys = [replace(survey(replica(1, 30, ("n1",), HALF, fork=21)), other_copies=(reserve(20, unwell="bad checksum"),))]
+    for archived in ([], [replace(WHOLE_IN_ARCHIVE[0], last_index=19)]):
+        (child,) = plan_recovery(surveys, LOST, archived=archived).shards
+        assert child.forfeited == ("n1",)
+        assert "n1 has entries of shard 1 up to 20, but cannot serve (bad checksum)" in child.caution
+
+
+def test_a_corrupt_replica_beside_a_better_reserve_still_counts_toward_its_quorum():
+    corrupt = replace(replica(1, 30, ("n1",), HASH_SPACE, fork=21), unwell="bad checksum")
+    surveys = [replace(survey(reserve(20)), other_copies=(corrupt,))]
+    assert Sources(surveys, LOST, []).has_quorum(1)
+
+
+def test_of_two_equal_logs_the_one_with_the_whole_history_is_the_source():
+    voters, lost = ("n1", "n2", "n3", "n4", "n5"), LOST | {"n5"}
+    whole = replace(survey(replica(1, 30, voters, HALF)), known=lost)
+    partial = replace(whole, node="n4", replicas=(replace(whole.replicas[1], lacks_history=True),))
+    assert plan_recovery([whole, partial], lost).shards[0].source == "n1"
 
 
 def test_a_later_plan_may_keep_a_lower_index_of_a_child_but_not_of_the_same_log():

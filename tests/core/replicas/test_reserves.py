@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from cluster.core.node_metadata import Phase
-from cluster.ids import NodeId
+from cluster.core.replicas.reserves import Reserves
+from cluster.ids import NodeId, Term
 from cluster.session.operations import Kind
 from cluster.storage import keys, shard_copy
 from cluster.storage.engine import Batch, Family
@@ -134,6 +135,40 @@ def test_a_reserve_survives_restarts_on_its_way_aside_and_back(monkeypatch: pyte
     recover(world, "n2", *LOST, dated=True)
     assert numbers(world, "n1") == [0, 1]
     assert not has_keys_aside(world)
+
+
+def test_a_newer_replica_that_is_corrupt_does_not_hide_a_reserve(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Reserves, "release", lambda reserves: None)
+    world = recovered()
+    step_of(world, None, "n1")
+    core = world.nodes[NodeId("n1")].core
+    world.run_until(lambda: SHARD in core.replicas and core.replicas[SHARD].raft.configuration.lineage.line > 0)
+    lose(world, "n2")
+    core.replicas[SHARD].found_unreadable("bad checksum", core._turn)
+    plan = recover(world, "n2", *LOST, dated=True)
+    assert [each.forfeited for each in plan.shards if each.shard == SHARD] == [("n1",)]
+    assert numbers(world, "n1") == [0, 1]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_replica_resumes_unchanged_after_it_is_copied_aside(restarts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shard_copy, "SLICE_BYTES", 1)
+    world, _ = tallies(KEY, nodes=3, shards=1, registry=True)
+    add(world, "n1", 1)
+    world.run(500)
+    lose(world, "n2", "n3")
+    node, before = world.nodes[NodeId("n1")], replica_at(world, "n1")
+    node.core.recovery._reserves.preserve(SHARD, 1, Term(2_000_000))
+    world.run_until(lambda: has_keys_aside(world))
+    assert SHARD not in node.core.replicas
+    if restarts:
+        restart(world)
+    world.run_until(lambda: SHARD in node.core.replicas and phase(world) is not Phase.LEAVING)
+    world.run(1_500)
+    assert replica_at(world, "n1").replica == before.replica
+    assert has_reserve(world) == has_keys_aside(world) == (not restarts)
+    recover(world, "n2", "n3")
+    assert numbers(world, "n1") == [0, 1]
 
 
 class DrivenRocks(RocksEngine):
