@@ -33,11 +33,11 @@ _decode_rows = msgspec.msgpack.Decoder(list[LastRow]).decode
 
 
 class BaseEnd(Struct, frozen=True, array_like=True):
-    """The manifest of a base, stored last as its `end` object.
+    """The manifest of a base backup. It is uploaded last, as the object named `end`.
 
     objects: the number of checkpoint objects.
-    term: the term of the entry at the base's point.
-    through: the highest index that any checkpoint includes.
+    term: the term of the entry at the base's point, which is the log index up to which every checkpoint is complete.
+    through: the highest log index that any checkpoint includes.
     now_ms: the shard's time at `through`.
     start, end: the range of key hashes that the shard owned.
     recovered, lines: the shard's lineage, as in its Raft configuration.

@@ -19,7 +19,10 @@ _NAME = re.compile(r"erased/(\d{5,})-(\d{4,})-(\d{12,})-(\d{3,})")
 
 
 class ErasedName(NamedTuple):
-    """The name of an erasure marker. It identifies the erasing command by shard, timeline (`line`), entry and offset."""
+    """The name of an erasure marker, the archived object that records that a document was erased.
+
+    It identifies the erasing command by shard, timeline (`line`), log entry and offset within that entry.
+    """
 
     shard: ShardId
     line: int

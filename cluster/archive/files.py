@@ -22,8 +22,8 @@ class FileName(NamedTuple):
     """The object name of one piece of a large file.
 
     hash: the SHA-256 of the whole file, in hexadecimal.
-    number: the position of the piece, starting at 0.
-    day: the UTC date on which it was stored.
+    number: the number of the piece within the file, starting at 0.
+    day: the UTC date on which the piece was stored.
     """
 
     hash: str

@@ -19,7 +19,9 @@ _NAMED: Final = re.compile(r"hint/named-([0-9a-f]{64})-(\d{4}-\d\d-\d\d)")
 
 
 class Abandoned(NamedTuple):
-    """A retention hint that records an unsafe isolation (docs/internals/halts.md).
+    """An archived marker that informs retention of an unsafe isolation (docs/internals/halts.md).
+
+    An isolation is unsafe if some replica may already have run the isolated command.
 
     first: the entry that contains the isolated command.
     line, until: the timeline and index of the isolating entry.
@@ -39,7 +41,7 @@ class Abandoned(NamedTuple):
 
 
 class NamedAgain(NamedTuple):
-    """A retention hint that, on `day`, a command referenced a large file that was already archived."""
+    """An archived marker that informs retention that, on `day`, a command referenced a large file that was already archived."""
 
     hash: str
     day: str

@@ -29,8 +29,8 @@ class LogPart(Struct, frozen=True, array_like=True):
 
     Configuration entries are archived with an empty payload, like a new leader's no-op entry.
 
-    recovered, lines: the shard's lineage, as in its Raft configuration. Replay needs it because documents change epoch at each
-    fork.
+    recovered, lines: the shard's lineage, as in its Raft configuration. Replay needs it because documents enter a new epoch
+    wherever a new timeline begins.
     """
 
     shard: ShardId

@@ -81,10 +81,10 @@ def parse_log_name(name: str) -> LogName | None:
 
 
 class BaseName(NamedTuple):
-    """The parsed name of a base.
+    """The parsed name of a base backup.
 
     line: the timeline (`cluster.archive.logs`).
-    point: the index up to which every checkpoint is complete.
+    point: the log index up to which every checkpoint is complete.
     node, boot: the writing node and its boot count.
     number: a sequence number that increases with each base that the node starts.
     """

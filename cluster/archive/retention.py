@@ -45,11 +45,11 @@ CLOCKS_DIFFER_MS = 60_000
 
 
 class Fork(NamedTuple):
-    """The point at which a recorded recovery began a new timeline of a shard.
+    """The point at which a recovery from quorum loss began a new timeline of a shard, according to the cluster metadata.
 
     entry: the first index of the new timeline.
     at_ms: when the recovery was recorded, in Unix milliseconds.
-    is_repeated: whether a recorded recovery from another source forked at the same index.
+    is_repeated: whether another recorded recovery, which used a different source, began a timeline at the same index.
     """
 
     shard: ShardId

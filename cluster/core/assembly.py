@@ -63,10 +63,12 @@ class CoreDependencies:
     """The injected dependencies and settings of the node core.
 
     generation: the boot counter. It must be durable before any message is sent.
-    power_lost_before: the latest generation before which unsynced writes may have been lost, or 0.
+    power_lost_before: the latest generation that followed a power loss, or 0. Unsynced writes of earlier generations may be
+    lost.
     first_nodes, shard_count, replication_factor: define the initial shard map, which applies until the system shard replaces
     it. `first_nodes` is empty if the cluster metadata is already on disk.
-    peers: the other nodes, until the cluster metadata lists them. Defaults to the other `first_nodes`.
+    peers: the other nodes. This list applies only until the cluster metadata lists the nodes, and defaults to the other
+    `first_nodes`.
     cache_bytes_max: the document cache size for all shards combined.
     commands_max: the maximum number of commands per log entry.
     clock: returns monotonic milliseconds.

@@ -25,7 +25,7 @@ class ClusterTime:
 
     All `now_ms` arguments are monotonic times.
 
-    stored_ms: the lead over the wall clocks that this node's previous process persisted.
+    stored_ms: how far cluster time was ahead of the wall clocks, as persisted by this node's previous process.
     """
 
     def __init__(self, clocks: Clocks, stored_ms: int) -> None:

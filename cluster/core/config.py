@@ -34,10 +34,11 @@ class CoreConfig:
     snapshot_chunk_bytes: the size of one snapshot chunk.
     placement: the rules for automatic placement, or None for manual placement only.
     archive: the archive settings, or None if the cluster has no archive.
-    log_kept_ms: log entries that are no longer needed are deleted after between one and two times this period.
+    log_kept_ms: a log entry that is no longer needed is kept for at least this long, and at most twice as long.
     history_ms: the age after which commands may be deleted from a document's history.
     uploads_kept_ms: the time after which an uploaded file that no document references is deleted.
-    ring_pause_ms: the minimum interval between two runs of a shard's due work, so that a backlog cannot starve other shards.
+    ring_pause_ms: the minimum interval between two runs of a shard's scheduled work, such as alarms, so that one shard's
+    backlog cannot starve the others.
     """
 
     heartbeat_ms: float = 100.0

@@ -32,12 +32,13 @@ class CoreContext:
     `cluster.core.replicas.quorum_recovery`).
     turn: collects the writes, messages and responses of the current turn.
     slice: starts a time slice, optionally with a length in milliseconds, and returns a function that reports whether it has
-    expired. A component then defers its remaining work to the next turn, so that messages and heartbeats are not delayed.
-    replica_changed: updates state that depends on a replica, such as timers and the list of led shards. Call it after every
-    event that a replica handles outside the turn's regular steps.
+    expired. Once it has expired, a component defers its remaining work to the next turn, so that messages and heartbeats are
+    not delayed.
+    replica_changed: updates state that depends on a replica, such as timers and the list of shards that this node leads. Call
+    it whenever a replica handles an event outside the regular phases of a turn.
     work_for: a context manager to wrap around all work for one replica, so that an unexpected exception halts only that
     replica.
-    contain: the equivalent for callers that catch the exception themselves (see `cluster.core.replicas.failures`).
+    contain: the equivalent of `work_for` for code that catches the exception itself (see `cluster.core.replicas.failures`).
     """
 
     node: NodeId

@@ -109,7 +109,7 @@ _USUAL: Final = frozenset((RaftItem, AppliedItem, ForwardItem, AnswerItem))
 
 
 class Scope(Enum):
-    """The state that an item's handler may modify, and that an unexpected exception may therefore leave inconsistent."""
+    """The state that handling a peer's message may modify, and that an exception may therefore leave inconsistent."""
 
     REPLICA = auto()
     """The local replica of the item's shard. An exception halts the replica."""
@@ -123,10 +123,10 @@ REPLICA, PEER, NODE = Scope
 
 
 class Row(NamedTuple):
-    """An entry in the dispatch table, which defines how items of one type are validated and handled.
+    """An entry in the dispatch table, which defines how peer messages (items) of one type are validated and handled.
 
-    identified: whether items are ignored until the sender's identity is verified (see `cluster.core.heartbeats`), so that a
-    wiped node cannot act for its former replicas.
+    identified: whether items are ignored until the sender's identity is verified (see `cluster.core.heartbeats`). This keeps a
+    node whose disk was wiped from acting for its former replicas.
     check: runs before `handle`, and raises InvalidRequest for values out of range. None if all values are harmless or if
     `handle` validates the item.
     """

@@ -51,7 +51,7 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     """A node-level heartbeat, which shows that the sender is alive and lists the shards that it leads.
 
     store_id: identifies the sender's data directory.
-    digest: the digest of the leader list.
+    digest: the digest of the leader list, which is the list of the shards that the sender leads.
     led: the leader list, or None if the receiver should already have it.
     urgent: whether a read is waiting for the reply. If not, the receiver may delay the reply until its own next round.
     decided: the version of the sender's cluster metadata.
@@ -71,11 +71,13 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
 class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
     """The acknowledgement of a heartbeat round.
 
-    list_needed: whether the replying node is missing the leader list that matches the heartbeat's digest.
-    exceptions: the listed groups in which the replying node has a higher durable term.
-    promise_ms: how long the replying node will not vote for another leader in the listed groups, or 0 without leases.
+    list_needed: whether the replying node is missing the leader list (the Raft groups that the heartbeat's sender leads) that
+    matches the heartbeat's digest.
+    exceptions: the groups in that list that are not acknowledged, because the replying node has a higher durable term in them.
+    promise_ms: for how long the replying node promises not to vote for another leader in the listed groups, or 0 without
+    leases.
     wall_ms: the replying node's wall clock, or 0 if unknown.
-    cluster_ms: its cluster time if that is ahead of the wall clocks, or 0.
+    cluster_ms: the replying node's cluster time if that is ahead of the wall clocks, or 0.
     """
 
     generation: int
@@ -91,9 +93,9 @@ class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
 class Fenced(Struct, frozen=True, array_like=True, tag=3):
     """A message that orders the receiving node to stop because its identity is no longer valid.
 
-    known_store_id: the store ID that the sender has on record for the receiver's name. The receiver has a different data
-    directory, so it is a new node and must not use that name. Empty if the receiver was instead declared permanently lost and
-    its shards were recovered without it.
+    known_store_id: the store ID that the sender has on record for the receiver's name, if the receiver's own ID differs. The
+    receiver then has a different data directory, so it is a new node and must not use that name. The field is empty if the
+    reason is instead that the receiver was declared permanently lost and its shards were recovered without it.
     """
 
     known_store_id: bytes
@@ -116,7 +118,10 @@ LivenessMessage = Heartbeat | HeartbeatReply | Fenced
 
 
 class Repeatable(NamedTuple):
-    """The latest heartbeat round, in a form that can be resent during a stall to peers that already have its leader list."""
+    """The latest heartbeat round, in a form that can be resent while this node's event loop is stalled.
+
+    It can be resent only to peers that already have the round's list of the shards that this node leads.
+    """
 
     peers: tuple[NodeId, ...]
     beat: Heartbeat
@@ -132,7 +137,8 @@ class News:
 
     nodes: peers that became silent, stopped acknowledging, recovered or restarted.
     restarted: the subset of `nodes` that restarted, and thus lost all volatile state.
-    shards: groups that a peer or this node removed from its leader list, or that became an exception in a peer's replies.
+    shards: Raft groups that a peer or this node no longer lists as led by it, or that a peer has started to exclude from its
+    acknowledgements.
     """
 
     nodes: set[NodeId] = field(default_factory=set)
@@ -143,6 +149,8 @@ class News:
 class _Peer:
     """The liveness state that a node keeps for one peer.
 
+    A node's leader list names the Raft groups that it leads. An exception is a listed group that a reply does not acknowledge.
+
     For the peer's heartbeats and this node's replies:
 
     heard: whether a heartbeat arrived within the last election timeout.
@@ -152,14 +160,16 @@ class _Peer:
     listed: the latest list received, even if it is no longer valid because a newer one is in flight.
     denied: the exceptions in this node's replies.
     denied_at: the digest and the version of the local terms from which `denied` was computed.
-    promised: for each group that the peer no longer lists, the term and time of the last lease promise to the peer.
+    promised: for each group that the peer no longer lists, the term and time of this node's last promise not to vote against
+    the peer.
     round: the round of the latest heartbeat.
     repeated_ms: when a repeated heartbeat last arrived, which indicates that the peer was stalled.
 
     For this node's heartbeats and the peer's replies:
 
     sent_list: the digest of the list that was last sent to the peer.
-    asked_ms: when the first heartbeat after the peer's last reply, however late, was sent. Set only while `responds` is true.
+    asked_ms: the send time of the first heartbeat since the peer last replied. A late reply counts too. Set only while
+    `responds` is true.
     acking: whether the peer acknowledged a round within the last election timeout.
     acked: the latest acknowledged round and its send time.
     promise_ms, exceptions: the lease promise and the exceptions in that acknowledgement.
@@ -225,7 +235,8 @@ class NodeLiveness:
 
     promise_ms: the shortest election timeout of the local replicas, or 0 without leases. Each acknowledgement promises not to
     vote for another leader for this long.
-    standstill_ms_max: the limit on discounted stall time. See `stood_still`.
+    standstill_ms_max: the maximum total duration of local stalls that is not counted as silence of the peers. See
+    `stood_still`.
     """
 
     def __init__(

@@ -108,7 +108,8 @@ class NodeCore:
     blank: whether this node's store replaces one that was lost.
     barred: fenced nodes, which were declared permanently lost.
     stores: the store ID of each peer, which identifies its data directory.
-    clock: returns monotonic milliseconds. It bounds time slices, and rechecks the lease after a lease read is computed.
+    clock: returns monotonic milliseconds. The core uses it to bound time slices, and to check that the leader lease still holds
+    after a read is computed.
     """
 
     def __init__(

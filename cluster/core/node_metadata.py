@@ -46,9 +46,9 @@ class Held(Struct, frozen=True, array_like=True):
     highest: the highest replica ID that the node has ever hosted for this shard.
     first: the initial configuration for an empty log.
     term: the lowest leader term that this node acknowledges.
-    lost: the ID of a local replica that lost its log, until a replacement becomes a voter. Otherwise 0.
+    lost: the ID of a local replica that lost its log and whose replacement is not a voter yet. Otherwise 0.
     why: how the log was lost.
-    reserve: whether `lost` instead identifies a reserve: a replica that a recovery removed, but whose data is kept.
+    reserve: whether the replica in `lost` is a reserve, and did not lose its log. A recovery removed it, but its data is kept.
     halted_at: the index of the entry whose command halted this reserve, or 0.
     """
 
@@ -64,7 +64,7 @@ class Held(Struct, frozen=True, array_like=True):
 
 
 class Phase(IntEnum):
-    """The progress of moving a reserve replica's data out of its shard's key range, or back into it.
+    """The progress of moving a reserve replica's data from its shard's storage keys to separate ones, or back.
 
     The complete copy is under the shard's keys during LEAVING, and under `keys.aside` otherwise.
     """
@@ -82,9 +82,9 @@ class Aside(Struct, frozen=True, array_like=True):
 
 
 class Agreed(Struct, frozen=True, array_like=True):
-    """The stored form of a `Continuation`: one shard of a quorum recovery plan that this node has accepted.
+    """One shard's part of a quorum recovery plan that this node has accepted: the stored form of a `Continuation`.
 
-    extent: the timeline, term and index of the log.
+    extent: the timeline, term and index at which the log of the shard's recovery source ends.
     """
 
     shard: ShardId

@@ -27,7 +27,7 @@ from cluster.storage.engine import Batch
 class Ready(Struct):
     """The output of the node core: a batch to write, frames to send and responses to deliver.
 
-    `cluster.core.node_core` describes how the driver must process it.
+    `cluster.core.node_core` describes how the I/O layer that drives the core must process it.
 
     write: the batch's sequence number, or 0 if there is no batch.
     """

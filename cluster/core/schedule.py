@@ -42,7 +42,7 @@ class Schedule:
     watched: replicas that had viewers, or could gain some, when they were last checked.
     standing: replicas that are campaigning.
     expect: converts a shard's time to local wall-clock time.
-    work_for: see `CoreContext`.
+    work_for: a context manager that confines an unexpected exception to one replica (see `CoreContext`).
     """
 
     def __init__(

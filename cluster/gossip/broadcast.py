@@ -84,8 +84,8 @@ class BroadcastQueue:
 
     A new update replaces a queued one of the same class about the same member.
 
-    Invariants: each class holds at most one update per member. An update is sent at most `transmits_max` times, and never
-    exceeds the share of its class.
+    Invariants: each class holds at most one update per member. An update is sent at most `transmits_max` times, and is never
+    larger than the share of a packet that is reserved for its class.
     """
 
     __slots__ = ("_queues", "_subjects")

@@ -29,20 +29,22 @@ class GossipConfig:
     """The timing parameters and limits of gossip. The defaults suit a single data center.
 
     probe_interval_ms: SWIM's protocol period. All detection times are multiples of it.
-    probe_interval_ms_heard: the probe interval for a member with continuous data path contact. It applies only while the member
-        is not suspected and this node is healthy.
+    probe_interval_ms_heard: the probe interval for a member that is in continuous contact over the Raft connections. It applies
+        only while the member is not suspected and this node is healthy.
     probe_timeout_ms: the ack timeout of a direct ping. At most half the period, because indirect pings need the rest.
     indirect_probes: the number of helpers that are asked to ping (k in the paper).
-    suspicion_multiplier, suspicion_multiplier_max: the minimum suspicion timeout is multiplier * max(1, log10 n) periods, and
-        `suspicion_multiplier_max` times that with a single accuser. The default minimum is two seconds in a small cluster, so a
-        process that pauses for that long can still refute.
+    suspicion_multiplier, suspicion_multiplier_max: the minimum suspicion timeout is `suspicion_multiplier` * max(1, log10 n)
+        periods in a cluster of n members. With a single accuser, the timeout is `suspicion_multiplier_max` times that minimum.
+        The default minimum is two seconds in a small cluster, so a process that pauses for that long can still refute the
+        suspicion.
     confirmations: the number of additional accusers that reduce the suspicion timeout to its minimum.
     gossip_interval_ms, gossip_fanout: how often updates are sent independently of probes, and to how many members.
     transmit_multiplier: each node sends an update multiplier * ceil(log10(n + 1)) times, or more in small clusters.
     sync_interval_ms: the interval of anti-entropy with a random member. It grows above 32 members.
     reconnect_interval_ms, reconnect_interval_ms_max: the backoff between attempts to reach a dead member or a missing seed, so
-        that partitions heal without an operator. It starts at a fraction of the first value and doubles up to the second.
-    accusation_interval_ms: the minimum interval between notifications to a sender that is considered dead.
+        that partitions heal without an operator. The backoff starts at a fraction of `reconnect_interval_ms` and doubles up to
+        the maximum.
+    accusation_interval_ms: the minimum interval at which this node tells a sender that it considers that sender dead.
     dead_retention_ms: how long dead members are remembered and retried. They are shared with other nodes for half that time.
     """
 
@@ -109,7 +111,10 @@ class GossipConfig:
 
 
 class Profile:
-    """The mode of the failure detector, which tracks with hysteresis whether the cluster counts as small."""
+    """The mode of the failure detector: whether the cluster counts as small. The mode switches with hysteresis.
+
+    In a small cluster, every member is probed in every period, and two accusers are needed to declare a member dead.
+    """
 
     __slots__ = ("small",)
 

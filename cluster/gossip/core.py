@@ -100,7 +100,7 @@ class Gossip:
     """One node's SWIM state machine, which detects failures and maintains the node's view of cluster membership.
 
     seeds: the addresses of other nodes. A seed that is not a live member is retried indefinitely.
-    source: the only source of randomness. The same random seed and the same events produce the same effects.
+    source: the only source of randomness. The same random seed and the same events produce the same output.
     """
 
     def __init__(

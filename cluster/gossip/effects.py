@@ -50,7 +50,7 @@ class StreamFailed:
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """The timer event for `Gossip.deadline_ms`. It needs no handler, because every step does all work that is due."""
+    """The timer event for `Gossip.deadline_ms`. It needs no handler, because `Gossip.step` always does all due work."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,10 @@ class SetSeeds:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """A request to leave the cluster gracefully. Keep stepping for a few gossip intervals so that the update spreads."""
+    """A request to leave the cluster gracefully.
+
+    The caller should keep running the state machine for a few gossip intervals, so that other nodes learn of the departure.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,9 +200,10 @@ class MemberChange:
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """A batch of membership changes in the published view, collected over about 100 ms and with flapping damped.
+    """A batch of changes to the published membership, which is the member list that the rest of the node sees.
 
-    A restart within one batch appears only in `Effects.changes`.
+    Changes are collected for about 100 ms, and flapping is damped. A member that restarts within one batch appears only in
+    `Effects.changes`.
 
     number: increases by one with each batch.
     up: the members that joined or returned. Suspects count as up.
@@ -232,13 +236,13 @@ class StreamReply:
 
 @dataclass(slots=True)
 class Effects:
-    """The output of one gossip step. Each list is ordered, but there is no order between lists.
+    """The output of one call to `Gossip.step`. Each list is ordered, but there is no order between lists.
 
     changes: every change in this node's view of a member.
-    cut: a batch of changes to the published view, if one is due.
+    cut: a batch of changes to the published membership, if one is due.
     foreign: the protocol versions of a sender whose packet this release cannot read.
-    data_paths: the members that do not respond to pings. The caller steps `DataPath` for each.
-    superseded_by: the generation of a newer process with this node's ID that other nodes know of, or 0.
+    data_paths: the members that do not respond to pings. The caller responds with a `DataPath` event for each.
+    superseded_by: if other nodes know of a newer process with this node's ID, the generation of that process. Otherwise 0.
     """
 
     datagrams: list[tuple[Endpoint, bytes]] = field(default_factory=list)

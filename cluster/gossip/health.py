@@ -12,8 +12,9 @@ STALL_MS_MIN: Final = 100
 class LocalHealth:
     """Lifeguard's local health score, from 0 (healthy) to SCORE_MAX. The probe period and timeout are multiplied by score + 1.
 
-    Each acknowledged probe lowers it by 1. Each failed probe without helpers, silent helper, refutation and process stall
-    raises it by 1.
+    Each acknowledged probe lowers the score by 1. The score rises by 1 whenever a probe without helpers fails, a helper does
+    not respond, this node has to refute a suspicion, or this process stalls. A helper is a member that pings on this node's
+    behalf.
     """
 
     __slots__ = ("_counted_ms", "score", "stalled_ms", "stalls")

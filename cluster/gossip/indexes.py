@@ -33,7 +33,7 @@ def hash_of(node: NodeId, generation: int, incarnation: int, state: State, hints
 class BucketHashes:
     """The anti-entropy hashes of a member table.
 
-    Each bucket's hash is the XOR of its members', so update order is irrelevant.
+    Each bucket's hash is the XOR of the hashes of its members, so update order is irrelevant.
     """
 
     __slots__ = ("_buckets", "_held")

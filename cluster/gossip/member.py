@@ -104,7 +104,7 @@ class Member:
     """The entry for another node in this node's member table.
 
     suspicion: the suspicion timer, which is set if and only if the state is SUSPECT.
-    taught: whether anti-entropy shares this entry with other nodes. Old tombstones are not shared.
+    taught: whether anti-entropy shares this entry with other nodes. Entries of long-dead members are not shared.
     place: the member's position in the `Population` index.
     """
 

@@ -61,8 +61,8 @@ incarnation near the maximum would otherwise prevent the member from ever refuti
 class Members:
     """One node's table of cluster members, which applies SWIM's precedence rules to incoming updates.
 
-    changes, superseded_by: accumulated for the effects of the current step.
-    teller: the sender of the packet being handled, which is recorded in member histories. The caller sets it.
+    changes, superseded_by: collected during the current call to `Gossip.step`, and returned in its `Effects`.
+    teller: the sender of the packet being handled, which is recorded with each change of a member's state. The caller sets it.
     """
 
     def __init__(self, own: Alive, config: GossipConfig, news: BroadcastQueue, health: LocalHealth) -> None:

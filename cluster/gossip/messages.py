@@ -63,7 +63,7 @@ AgeMs = Annotated[int, Meta(ge=0, le=1 << 53)]
 
 
 class State(enum.IntEnum):
-    """The SWIM state of a member. Between two updates about the same identity, the higher value wins."""
+    """The SWIM state of a member. Between two updates about the same generation and incarnation, the higher value wins."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -107,7 +107,7 @@ class Path(enum.IntFlag):
 
 
 class Accuser(Struct, frozen=True, array_like=True):
-    """A node whose own probe of a suspect failed, and the paths that it tried. Relaying a suspicion does not count."""
+    """A node whose own probe of a suspect failed, and the paths that it tried. A node that relays a suspicion is no accuser."""
 
     node: Node
     paths: Annotated[int, Meta(ge=0, le=15)] = 0
@@ -136,7 +136,7 @@ class Alive(Struct, frozen=True, array_like=True, tag=5):
 class Suspect(Struct, frozen=True, array_like=True, tag=6):
     """An update stating that a member is suspected of having failed.
 
-    accusers: the nodes whose own probes failed. Only distinct accusers confirm each other.
+    accusers: the nodes whose own probes failed. A suspicion counts as confirmed only by distinct accusers.
     """
 
     node: Node
@@ -290,7 +290,10 @@ class SyncReply(Struct, frozen=True, array_like=True, tag=10):
 
 
 class SyncDelta(Struct, frozen=True, array_like=True, tag=11):
-    """The last request of an anti-entropy exchange: the records that are newer on the sender, and the members that it wants."""
+    """The last request of an anti-entropy exchange.
+
+    It carries the records that are newer on the sender, and names the members whose records the sender wants.
+    """
 
     records: Records
     wanted: Names

@@ -15,7 +15,7 @@ REQUESTS_MAX: Final = 64
 
 
 class Outbox:
-    """A builder for this node's outgoing gossip packets, which collects them in the effects of the current step.
+    """A builder for this node's outgoing gossip packets, which adds them to the output of the current `Gossip.step`.
 
     Invariant: no datagram exceeds PACKET_BYTES_MAX, and no stream frame exceeds STREAM_BYTES_MAX.
     """

@@ -77,7 +77,7 @@ class ProbeSchedule:
 class Probe:
     """The state of a SWIM probe in progress.
 
-    deadline_ms: when the direct ping times out, and after that when the whole probe does.
+    deadline_ms: when the direct ping times out. Once it has, this is the deadline of the whole probe.
     paths: the paths that have been tried without success.
     stalled: whether this process stalled during the probe.
     """
@@ -119,7 +119,7 @@ class Probe:
 
 
 class Relay:
-    """An indirect ping in flight on behalf of another node, `asker`, which is sent the ack or, on timeout, a nack."""
+    """An indirect ping in flight on behalf of the node `asker`. That node is sent the ack, or a nack if the ping times out."""
 
     __slots__ = ("asker", "deadline_ms", "generation", "node", "sequence")
 

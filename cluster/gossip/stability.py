@@ -49,8 +49,8 @@ class StabilityFilter:
 
     published: the published state of each member: ALIVE, DEAD or LEFT. Suspects count as alive.
 
-    Invariant: the published state differs from this node's view only for members in `_pending`, which wait for the next cut,
-    and in `_held`, which wait for their hold-down to end.
+    Invariant: the published state differs from this node's view only for members in `_pending`, which wait for the next batch,
+    and in `_held`, which have flapped and wait for their hold-down time to end.
     """
 
     __slots__ = ("_first_ms", "_flaps", "_held", "_last_ms", "_number", "_pending", "published")

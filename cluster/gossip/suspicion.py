@@ -17,14 +17,15 @@ NEVER_MS: Final = 1 << 62
 
 
 class Suspicion:
-    """The timer within which one identity of a suspected member must refute the suspicion or be declared dead.
+    """The timer within which a suspected member must refute the suspicion or be declared dead. It covers one incarnation.
 
     Every node that learns of a suspicion runs its own timer, so the suspect is declared dead even if its accuser dies.
 
     expected: the number of additional accusers that can shorten the timeout.
 
     Invariants: there are at most ACCUSERS_MAX accusers. The timeout is between min_ms and max_ms, or infinite while too few
-    accusers agree. Only `postpone` or a change in the members that could confirm can extend the deadline.
+    accusers agree. The deadline is extended only by `postpone`, or by a change in the set of members that could confirm the
+    suspicion.
     """
 
     __slots__ = ("_agreed_ms", "_expected", "_max_ms", "_min_ms", "_start_ms", "_zones", "accusers", "deadline_ms")

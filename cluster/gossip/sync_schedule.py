@@ -37,7 +37,10 @@ merge quickly.
 
 
 class Reconnects:
-    """The backoff state for reconnecting to dead members and missing seeds. Only the targets of the last `take` are tracked."""
+    """The backoff state for reconnecting to dead members and missing seeds.
+
+    It tracks only the targets that were passed to the last call of `take`.
+    """
 
     __slots__ = ("_config", "_tries")
 

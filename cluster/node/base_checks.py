@@ -23,7 +23,7 @@ from cluster.storage.keys import document_of
 class BaseChecks:
     """The verifier of base backups for one retention run.
 
-    It reads shared bundles, and packs that have a digest, only once.
+    If several bases reference the same bundle, it reads that bundle only once. The same holds for packs that have a digest.
     """
 
     def __init__(self, archive: Archive) -> None:

@@ -70,8 +70,9 @@ class DiskSpace:
     scrub: called while there is enough space; see `RocksEngine.scrub`.
     refusal: why commands are being rejected, or empty.
     exhausted: why the node has stopped appending to its logs, or empty.
-    entries_bytes: how many bytes of entries that shards need it may still append before the next check.
-    may_tidy: whether space is low, but sufficient for the writes that reclaim more.
+    entries_bytes: while the disk is exhausted, how many bytes the node may still append before the next check. This budget is
+    only for entries that shards cannot do without.
+    may_tidy: whether space is low, but sufficient for the writes that are needed to free more space.
     """
 
     def __init__(

@@ -35,8 +35,10 @@ STUCK_SIGNAL: Final = signal.SIGPROF
 class Guard:
     """A per-process limiter of the CPU time and memory of document code. It is inactive until installed.
 
-    time_ms, memory_bytes: what one command or read may use beyond its steps, multiplied by `METER.patience`.
-    stuck_ms: the CPU time after which the process is killed if a step of the node core does not return to Python.
+    time_ms, memory_bytes: the CPU time and memory that one command or read may use, in addition to the time that its metered
+    steps account for. Both limits are multiplied by `METER.patience`.
+    stuck_ms: the CPU time after which the process is killed if the node core is stuck in native code and does not return to
+    Python.
     """
 
     def __init__(

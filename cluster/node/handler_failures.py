@@ -25,8 +25,8 @@ class HandlerFailures:
     """A record of the failures of document code on this node.
 
     recent: the latest failures, oldest first.
-    by_space: the number of failures since startup.
-    flows: the number of those that block a flow until its code is fixed.
+    by_space: the number of failures in each space since startup.
+    flows: for each space, how many of those failures block a flow until its code is fixed.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:

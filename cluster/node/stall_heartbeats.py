@@ -36,7 +36,7 @@ class StallHeartbeater:
 
     clock_ms: the loop's clock.
     election_timeout_ms: the election timeout of this node's replicas.
-    step_ms_max: the step duration after which the thread stops resending.
+    step_ms_max: the thread stops resending once a single call has blocked the event loop for this long.
     """
 
     def __init__(

@@ -37,7 +37,10 @@ _log = logging.getLogger(__name__)
 
 
 class StuckRead(msgspec.Struct, frozen=True):
-    """A record of a read that has crashed the process `count` times. until_s: the end of its quarantine, in Unix seconds."""
+    """A record of a read that has crashed the process `count` times.
+
+    until_s: the time until which the read is quarantined, in Unix seconds.
+    """
 
     read: Read
     count: int

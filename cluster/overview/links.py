@@ -31,8 +31,7 @@ class LinkStatus:
 
     held: the value that the document holds, as JSON, or None.
     position: the source's position when it exported that value.
-    why: the reason why the document is not receiving current values. It is empty if the value is current and the source can
-    still change.
+    why: why the held value is stale or will not be updated. Empty if the value is current and the source can still change.
     """
 
     source: DocumentId

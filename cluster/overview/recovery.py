@@ -74,10 +74,10 @@ class Recovery:
     open_archive: opens a cluster's archive, given the cluster ID. None disables the use of the archive.
 
     `plan` sets these attributes:
-    archives: whether the cluster has an archive that no survivor has stopped using.
+    archives: whether the cluster has an archive that all surviving nodes still use.
     lost_erasures: the erasures that the archive records but the plan does not preserve.
     problems: the problem with each unusable archive object, by name.
-    files_unarchived: see `Lacks`.
+    files_unarchived: the number of files that commands uploaded and that are not archived (see `Lacks`).
     """
 
     def __init__(

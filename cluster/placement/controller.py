@@ -40,7 +40,7 @@ NodeStates = tuple[tuple[NodeId, int, int, bool], ...]
 
 
 class Controller:
-    """The placement controller, which computes a plan of moves, leadership transfers and splits from a view of the cluster.
+    """The placement controller, which plans replica moves, leadership transfers and splits from the state of the cluster.
 
     Every node has one, but uses it only while it leads the system shard.
     """

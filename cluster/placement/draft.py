@@ -63,12 +63,13 @@ class Draft:
     targets: the nodes that may receive replicas.
     at_rest: the shards that need no action, grouped by `Place` and sorted by ID.
     looked_at: all other known shards, sorted by ID.
-    holds, led: each node's current number of replicas of any kind, and of shards that it leads.
-    replicas: each node's number of voters after all orders, excluding the system shard.
-    leads: the number of shards that each node leads after all orders.
+    holds, led: for each node, its current number of replicas of any kind, and the number of shards that it leads.
+    replicas: each node's number of voters once all planned orders are executed, excluding the system shard.
+    leads: the number of shards that each node leads once all planned orders are executed.
     avoid: the (shard, node) pairs whose leadership transfer has recently timed out.
     uneven: whether replica rebalancing is pending.
-    wrong_clocks: the nodes whose clocks are far from the cluster-wide median. `worse_clocks` makes the per-shard decision.
+    wrong_clocks: the nodes whose clocks are far from the cluster-wide median. `worse_clocks` decides whether such a node may
+    lead a given shard.
     """
 
     def __init__(

@@ -49,7 +49,8 @@ class Member:
 class ConfigurationStatus:
     """A shard's membership, according to the latest configuration in the log of the reporting replica.
 
-    index: the log index of that configuration, or 0 for the initial one. `ConfigurationChanges.change` compares it.
+    index: the log index of that configuration, or 0 for the initial one. `ConfigurationChanges.change` uses it to detect a
+    concurrent change.
     committed: whether that entry is committed.
     outgoing: the old voters during joint consensus.
     highest: the highest replica ID used so far. IDs are never reused.

@@ -124,7 +124,7 @@ class Plan:
     """The placement controller's current orders, with explanations for operators.
 
     term: the term of the system shard's leader that made the plan. Orders from older terms are ignored.
-    standstill: the reason why no orders may be issued at all, or empty.
+    standstill: the reason why the controller may issue no orders at all, or empty if it may.
     uneven: whether replicas will be rebalanced once the nodes have been stable for a while.
     splits: newly requested splits, excluding those that are already planned.
     again_ms: when to replan if no report arrives earlier.

@@ -39,10 +39,12 @@ class Origin(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Cession:
-    """An instruction for a surviving replica to give up the hashes from `at` onward, because it predates the split into
-    `child`.
+    """An instruction for a surviving replica to give up the key hashes from `at` onward.
 
-    creates: whether the child starts with these documents. Otherwise the child has a better source, and they are deleted.
+    The replica predates the split that moved these hashes to the shard `child`.
+
+    creates: whether the child starts with the replica's documents in that range. Otherwise the child has a better source, and
+    the documents are deleted.
     """
 
     at: int
@@ -56,20 +58,21 @@ class ShardRecovery:
 
     source: the node that will have the shard's only replica.
     replica, term: that replica's new ID, and the term of the entry that makes it the only voter.
-    line: the timeline that starts with that entry. 0 increments the previous one, as nodes before release 0.4 do.
-    last_term, last_index: the current end of the source's log. If it changes, a new plan is needed.
+    line: the timeline that starts with that entry. 0 means the previous timeline plus one, which nodes before release 0.4
+    always use.
+    last_term, last_index: the current end of the source's log. If that end changes, a new plan is needed.
     commit_index: the source's commit index. Later entries are kept as well.
-    recovered, from_line: the index of the source's last recovery, and its current timeline.
+    recovered, from_line: the log index at which the source's shard was last recovered, and the source's current timeline.
     voters: the nodes of the old voters.
-    vacated: those of them that respond but have no usable replica.
+    vacated: the nodes in `voters` that respond but have no usable replica.
     rebuilt: the other survivors, whose replicas are deleted and rebuilt.
-    forfeited: the nodes with a copy that has more of the range than the source, but cannot be used. The warning names them.
-    reserve_of: the shard of the stopped replica, if the origin is RESERVE.
+    forfeited: the nodes whose copy has more data for this range than the source, but cannot be used. `caution` names them.
+    reserve_of: the shard to which the reserve belongs, if the data comes from a reserve.
     caution: a warning for the operator about this choice, or empty.
     start, end: the hash range with which the shard continues.
     cessions: the ranges beyond `end` that the source gives up, highest hashes first.
     archived: the archived history that contributes to the shard, if any.
-    log_start: the first hash of the shard whose log is kept. It is below `start` if that shard is an ancestor.
+    log_start: the first hash of the shard whose log is kept. It is below `start` if this shard was split off from that one.
     splits: the splits that the source has yet to apply.
     has_replica: whether any survivor has documents in this range.
     halted_at, saved: see `SurvivingReplica`.
@@ -185,11 +188,12 @@ class RecoveryPlan:
     removed: whether the system shard has removed all of them.
     shards: the shards to recover, with the system shard first.
     dead: the shards of which no copy remains. They are also in `shards`, unless a survivor runs a release before 0.4.
-    unrecorded: a recovery of the system shard by an earlier attempt that was interrupted before recording it.
+    unrecorded: a recovery of the system shard that an earlier attempt performed, but did not record because it was interrupted.
     unreported: the shards without a quorum that are not in the shard map yet.
-    next_shard, version: the lower bounds for new shard IDs and metadata versions, because the lost nodes may have used smaller
-    ones. Both are 0 if a survivor runs a release before 0.4.
-    lowered: the shards for which this plan keeps less than the plan of an interrupted run.
+    next_shard, version: the lower bounds for new shard IDs and metadata versions. Smaller values are skipped, because the lost
+    nodes may have used them. Both are 0 if a survivor runs a release before 0.4.
+    lowered: the shards for which this plan is worse than that of an earlier, interrupted attempt. It either keeps less of the
+    log, or deletes a copy that the earlier plan did not warn about.
     """
 
     lost: tuple[NodeId, ...]

@@ -63,12 +63,13 @@ class Sources:
     holders: the nodes of each shard, according to the newest shard map.
     starts: the first hash of each shard that a survivor knows of.
     reported: the shards in the system shard's map.
-    ceilings: the maximum over all survivors, or None if one runs a release before 0.4.
+    ceilings: the highest replica ID, term and metadata version that any survivor has seen, or None if a survivor runs a release
+    before 0.4.
     replicas_at: for each hash, the node and shard of every replica that covers it.
     archived_at: for each hash, the complete archived histories that cover it.
     line: the timeline that recovered shards start, or 0 to derive it from `wall_ms`.
     copies: every replica on the survivors' disks, whether or not its shard has a quorum.
-    copies_at: for each hash, those of them that cover it.
+    copies_at: for each hash, the elements of `copies` that cover it.
     """
 
     def __init__(

@@ -11,8 +11,8 @@ class PlacementRules:
 
     dead_after_ms: how long a node must be dead before its replicas are rebuilt elsewhere. It should exceed the duration of a
     restart, because a rebuild copies all of a replica's data.
-    warm_up_ms, warm_up_share: after an election, no orders are issued until this time has passed or this fraction of the shards
-    has reported.
+    warm_up_ms, warm_up_share: a newly elected controller issues no orders until `warm_up_ms` has passed or the fraction
+    `warm_up_share` of the shards has reported.
     moves_in_max, moves_out_max: the number of replicas that a node may concurrently receive, and send as a leader.
     handovers_max: the maximum number of concurrent mandatory leadership transfers.
     balance_after_ms: how long all nodes must be stable before rebalancing starts.
@@ -20,7 +20,8 @@ class PlacementRules:
     probably partitioned. Dead nodes that are being decommissioned do not count.
     catch_up_entries: the maximum lag of a replica that may receive leadership.
     split_bytes, split_documents: a shard that exceeds either is split.
-    split_load, split_load_after_ms: a shard is split if apply uses more than this fraction of a core for this long.
+    split_load, split_load_after_ms: a shard is split if applying its log uses more than the fraction `split_load` of a CPU core
+    for `split_load_after_ms`.
     splits_max: the maximum number of concurrent splits. In a split, each node with a replica copies half of the shard.
     """
 

@@ -26,8 +26,8 @@ and it starts at a higher hash.
 class Extent:
     """The end of a copy of a shard: its timeline, its last term, and the highest index in its log or checkpoints.
 
-    Every decision to delete a copy compares extents. The part of a copy that is certain to be kept can be smaller, and serves
-    only to inform the operator.
+    A quorum recovery compares extents whenever it decides to delete a copy. It may be certain to keep only a shorter part of a
+    copy, but that bound serves only to inform the operator.
     """
 
     line: int
@@ -37,9 +37,9 @@ class Extent:
 
 @dataclass(frozen=True, slots=True)
 class Continuation:
-    """A summary of the recovery source that replaces a hash range's replicas, which each node checks against its own disk.
+    """A summary of the copy from which a quorum recovery continues a hash range, replacing all other replicas of that range.
 
-    See `ShardRecovery` for the fields.
+    Each node checks the summary against the data on its own disk. See `ShardRecovery` for the fields.
     """
 
     shard: ShardId
@@ -95,13 +95,13 @@ class SurvivingReplica:
     electing: whether it is the only voter and is about to become leader.
     splits: the splits in its log that it has not applied.
     applied: the last index that its state includes.
-    outvoted: the diverged documents that are not known to be repaired, each with the index from which it differs. This includes
-    documents on which it has run a command that its log isolates.
+    outvoted: the diverged documents that are not known to be repaired, each with the index from which this replica's copy
+    differs. This includes documents on which the replica has run a command that its log isolates.
     saved: an index that some checkpoint includes. If checkpoints are ahead of the log, it is the highest such index.
     detached: whether it counts toward no quorum, because it lost its log, is a reserve, or has no configuration yet.
     needs_restart: whether it cannot serve for a reason that restarting its node may fix.
     damaged_through: the last stored index, if the entries after `last_index` are unusable because one is corrupt. Otherwise 0.
-    loaded: whether an unfinished recovery has loaded it from the archive or from a reserve.
+    loaded: whether an unfinished recovery has filled the replica with data from the archive or from a reserve.
     stopped: whether it is a reserve or has lost its log. Its data does not change, so a recovery can copy any range from it.
     lacks_history: whether it is still missing a part of its documents' histories.
     """
@@ -182,7 +182,7 @@ class StoredCopy:
 
 
 class Continuations:
-    """The sources of a recovery plan, indexed by shard and by hash range."""
+    """The copies from which a recovery plan continues its shards, indexed by shard and by hash range."""
 
     def __init__(self, continuations: Iterable[Continuation]) -> None:
         self._by_id = {each.shard: each for each in continuations}
@@ -219,9 +219,9 @@ class ShardStart:
 
 @dataclass(frozen=True, slots=True)
 class Ceilings:
-    """The highest replica ID, term and metadata version that a node has seen. A quorum recovery continues above them.
+    """The highest replica ID, term and metadata version that a node has seen. A quorum recovery assigns only higher ones.
 
-    They cover all shards, including those of which the node no longer has a replica.
+    The values cover all shards, including those of which the node no longer has a replica.
     """
 
     replica: ReplicaId
@@ -231,19 +231,21 @@ class Ceilings:
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """One node's input to a quorum recovery: its replicas, its shard map, and its view of the nodes that are declared lost.
+    """One node's input to a quorum recovery: its replicas, its shard map, and what it knows of the nodes declared lost.
 
     heard: the nodes declared lost that it considers alive.
     known: the nodes declared lost that it knows of.
     barred: all nodes that it has fenced.
     removed: all nodes that it knows the system shard to have removed.
     holders: the nodes of every shard, according to its shard map of `map_version`.
-    recorded: the index of the system shard's last recovery, according to the cluster metadata.
-    starts: the range starts of the shards that it hosts, routes to, or knows to be planned.
-    ceilings: None for a node before release 0.4, which can continue a shard only with its replica's existing state and range.
+    recorded: the log index of the system shard's last recovery, according to the cluster metadata.
+    starts: the first key hash of each shard that it hosts, routes to, or knows to be planned.
+    ceilings: the highest IDs and terms that it has seen. None if it runs a release before 0.4. Such a node can continue a shard
+    only with its replica's existing state and hash range.
     peers: the other cluster members that it knows of. Empty before release 0.4.
     agreed: for each shard, the last plan that it has accepted since it last fenced a node.
-    other_copies: the second copy of each shard that it has twice, because a reserve is set aside. `replicas` has the best.
+    other_copies: for each shard of which it has both a replica and a reserve, the worse of the two copies. The better one is in
+    `replicas`.
     """
 
     node: NodeId
@@ -272,8 +274,9 @@ class ArchivedHistory:
     complete: whether the archive alone can rebuild the shard. Otherwise, the entries can only extend a survivor's log.
     splits: the splits among these entries.
     point: the last index that its base backup includes.
-    heals: the `heal` commands among its entries, and those of its timeline that its base includes.
-    isolations: the unsafe isolations in its timeline. No base includes the effects of these commands.
+    heals: the `heal` commands among its entries, and the earlier ones in its timeline that its base backup includes.
+    isolations: the commands in its timeline that were isolated although a replica may have run them. No base includes their
+    changes.
     terms: each term of its timeline, with its first and last index. Empty for a complete history.
     """
 

@@ -128,7 +128,7 @@ class ClusterView:
     wall_ms: the time in Unix milliseconds, used to detect the end of maintenance.
     nodes: all members of the cluster.
     shards: all shards in the map, with None for those without a report.
-    unheard: for each observer, the nodes that it cannot reach and since when. An absent observer has not reported.
+    unheard: for each node that has reported, the nodes that it cannot reach and since when.
     splits: the planned splits.
     """
 

@@ -17,11 +17,11 @@ MIB = 1024 * KIB
 class RaftConfig:
     """The timeouts and flow control limits of Raft. Raises ConfigurationInvalid if a value is out of range.
 
-    election_timeout_ms_min, election_timeout_ms_max: a follower starts an election after a random time in this range without
-        contact with its leader. A leader steps down after the minimum without a quorum, and a voter rejects vote requests
-        within the minimum after contact with its leader. The minimum must exceed ordinary pauses (fsync, garbage collection: 50
-        to 200 ms) and span at least six heartbeats, or healthy leaders are deposed. Fast failover relies on `LeaderLost`, not
-        on these timeouts. 10 <= min < max.
+    election_timeout_ms_min, election_timeout_ms_max: a follower starts an election if it has no contact with its leader for a
+        random time in this range. A leader steps down if it has no contact with a quorum for the minimum timeout. A voter
+        rejects vote requests for the minimum timeout after each contact with its leader. The minimum must exceed ordinary
+        pauses (fsync, garbage collection: 50 to 200 ms) and span at least six heartbeats, or healthy leaders are deposed. Fast
+        failover relies on `LeaderLost`, not on these timeouts. 10 <= min < max.
     stagger_ms: the delay between the campaigns of successive candidates after `LeaderLost`. It must exceed the round trip of a
         vote, including the fsync, to avoid split votes. > 0.
     notice_after_ms: how long a new commit index waits to be piggybacked on entries before it is sent in a separate message. 0
@@ -37,15 +37,17 @@ class RaftConfig:
     window_bytes_max: the leader stops sending to a follower while this many bytes are in flight to it. >= append_bytes_max.
     inflight_bytes_max: the corresponding limit for all followers together, which keeps them from filling the node's queues. A
         follower with nothing in flight can always be sent one message. >= append_bytes_max.
-    uncommitted_bytes_max: proposals beyond this limit are rejected with Overloaded. The first one is always accepted. > 0.
+    uncommitted_bytes_max: the limit on the total size of uncommitted proposals. Further proposals are rejected with Overloaded,
+        but a proposal is always accepted if no other is uncommitted. > 0.
     overloaded_retry_ms: the retry delay that an Overloaded error specifies. > 0.
     tail_bytes_max: the size of the recent entries that are cached for replication and apply. Older entries are read from disk.
         Entries that are not yet durable or applied always stay in memory.
     promotion_lag_entries: the maximum lag at which a learner can be promoted. The new configuration may be unable to commit
         until the learner has caught up. >= 0.
     reads_pending_max: the maximum number of reads that wait for a quorum. Further reads are rejected. > 0.
-    lease_reads: whether to grant lease promises as a voter and serve reads under a lease as a leader (see
-        `cluster.raft.lease`). A lease needs promises from a quorum, so reads use ReadIndex if too few replicas enable this.
+    lease_reads: whether to use leader leases. A voter then promises not to vote for another candidate for a time, and a leader
+        serves reads under the resulting lease (see `cluster.raft.lease`). A lease needs promises from a quorum, so reads use
+        ReadIndex if too few replicas enable this.
     lease_drift_ms: the maximum drift between two clocks within a minimum election timeout. Leases are shortened by this amount.
         0 <= drift < election min.
     invariants_checked: whether to also run the expensive assertions after every step (for tests and simulation).

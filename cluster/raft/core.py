@@ -249,7 +249,10 @@ MESSAGES: Mapping[Role, Mapping[type[Message], _MessageHandler]] = {
 class Raft:
     """One replica of a Raft group, as a deterministic state machine without I/O.
 
-    replica: its ID. A replica that is not in `configuration` follows and responds, but campaigns only if no other can win.
+    The owner is the code that passes events to `step` and performs the I/O that `step` returns.
+
+    replica: its ID. A replica that is not in `configuration` still follows a leader and responds to messages, but campaigns
+    only if no other replica can win.
     configuration: the members at the log's snapshot, or the initial members. A later configuration in the log supersedes it.
     hard_state, log: the stored state, all of which must already be durable.
     liveness: the results of node-level heartbeats.
@@ -260,7 +263,7 @@ class Raft:
     entered: the minimum term in which the replica starts, regardless of the stored term.
 
     Raises LogLost if the log ends before `applied`, and StorageDamaged if it has entries from a term after the durable term.
-    Both require repair by an operator (traps 4, 14).
+    Both require an operator's intervention (traps 4 and 14 in docs/internals/raft-traps.md).
     """
 
     __slots__ = ("_state",)

@@ -42,10 +42,10 @@ LEADER = Role.LEADER
 
 
 class Persist(Struct):
-    """One atomic write for one group, which truncates the log, appends runs and sets the hard state, in that order.
+    """One atomic write for one Raft group, which truncates the log, appends entries and sets the hard state, in that order.
 
     term, sequence: the write's ID, to be reported in `Persisted`. The sequence increases by one with each write.
-    truncate_from: the first index to delete before `runs` are appended.
+    truncate_from: the first index to delete before the entries in `runs` are appended.
     snapshot: the new start of the log. Entries up to its index may be deleted.
     """
 
@@ -58,8 +58,9 @@ class Persist(Struct):
 
 
 class Ticket(Struct, frozen=True):
-    """The term and index range that the leader assigned to an accepted proposal. A later leader may still overwrite the
-    entries.
+    """The term and index range that the leader assigned to an accepted proposal.
+
+    A later leader may still overwrite the entries.
     """
 
     term: Term
@@ -68,18 +69,20 @@ class Ticket(Struct, frozen=True):
 
 
 class Effects(Struct):
-    """The actions that the owner must take after one Raft step. An empty list or None requires no action.
+    """The actions that the caller must take after `Raft.step`. An empty list or None requires no action.
 
     committed: the new commit index, if it advanced.
-    ticket, refusal: the result of Propose or ChangeConfiguration, which set exactly one. Transfer sets `refusal` or neither.
-    configuration: the new configuration, if it changed. The owner uses it to map replicas to nodes.
+    ticket, refusal: the result of a request. Propose and ChangeConfiguration set exactly one of the two. Transfer sets only
+        `refusal`, and only if it is rejected.
+    configuration: the new configuration, if it changed. The caller uses it to map replicas to nodes.
     reads_ready: (context, index) pairs of reads to serve once entry `index` is applied.
     reads_leased: like `reads_ready`, but confirmed by a lease instead of a quorum. Compute the results once entry `index` is
-        applied, then read the clock, and respond only if `Raft.lease_holds` at that time. Otherwise step the read again.
+        applied, then read the clock, and respond only if `Raft.lease_holds` at that time. Otherwise submit the read again.
     reads_refused: the contexts of reads that this replica cannot serve.
     round_needed: whether to start a heartbeat round immediately, because a read is waiting for one.
-    snapshot_to: followers that need a snapshot. They receive no entries until they acknowledge it or SnapshotFailed is stepped.
-        Until then they are listed again about once per election timeout, which the owner ignores during a transfer.
+    snapshot_to: followers that need a snapshot. A follower receives no entries until it acknowledges the snapshot or the caller
+        reports SnapshotFailed. Until then it is listed again about once per election timeout. The caller ignores these
+        repetitions while a transfer is running.
     role_changed: whether the role, the term or the known leader changed.
     """
 

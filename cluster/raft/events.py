@@ -18,7 +18,7 @@ NEVER: Final = -math.inf
 
 
 class Deadline(Struct, frozen=True):
-    """The timer event, which the owner steps when `Raft.deadline_ms` is reached."""
+    """The timer event, which the caller passes to `Raft.step` when `Raft.deadline_ms` is reached."""
 
 
 class Receive(Struct, frozen=True):
@@ -31,7 +31,7 @@ class Receive(Struct, frozen=True):
 class Propose(Struct, frozen=True):
     """A request to append one log entry per payload, in order.
 
-    Payloads must not be empty. The result is a ticket or an error.
+    Payloads must not be empty. The result is either the term and indexes of the new entries (`Ticket`) or an error.
     """
 
     payloads: list[bytes]
@@ -40,8 +40,8 @@ class Propose(Struct, frozen=True):
 class Read(Struct, frozen=True):
     """A request for a linearizable read, or for a batch of them.
 
-    context: the owner's ID for the read, which is returned in the effects.
-    by_lease: whether a lease may confirm the read instead of a quorum. If it does, the owner must check `Raft.lease_holds`
+    context: the caller's ID for the read, which `Raft.step` returns in its `Effects`.
+    by_lease: whether a lease may confirm the read instead of a quorum. If it does, the caller must check `Raft.lease_holds`
         before responding.
     """
 
@@ -64,8 +64,8 @@ class PeerAcked(Struct, frozen=True):
 class LeaderLost(Struct, frozen=True):
     """Evidence that the leader's process has died: its node refuses connections or has a newer boot generation.
 
-    Each follower campaigns after a short delay that depends on its rank, instead of a full election timeout. Leaders ignore
-    this event.
+    Each follower campaigns after a short delay instead of a full election timeout. The delays are staggered to avoid split
+    votes. Leaders ignore this event.
     """
 
 
@@ -73,10 +73,10 @@ class LivenessChanged(Struct, frozen=True):
     """A notification that node liveness has changed in a way that affects this group.
 
     The replica rechecks liveness as it would at a deadline. Quiesced replicas have no deadline and rely on this event. The
-    owner steps it when:
+    caller passes it to `Raft.step` when:
 
     - the leader's node has been silent for an election timeout, or a follower's node has not acknowledged for that long;
-    - the leader's node stops listing the group, or a follower's node excludes the group from its acknowledgements;
+    - the leader's heartbeats stop listing the group, or a follower's node excludes the group from its acknowledgements;
     - a member's node restarts or becomes reachable again.
 
     Active followers also receive it when the leader's node goes silent, so that they need not wait for a random timeout.
@@ -90,7 +90,10 @@ class PeerUnreachable(Struct, frozen=True):
 
 
 class Persisted(Struct, frozen=True):
-    """A report that the write (term, sequence) and all earlier writes are durable. Stale reports are ignored (trap 6)."""
+    """A report that the write (term, sequence) and all earlier writes are durable.
+
+    Stale reports are ignored (trap 6 in docs/internals/raft-traps.md).
+    """
 
     term: Term
     sequence: int
@@ -103,10 +106,10 @@ class Compact(Struct, frozen=True):
 
 
 class SnapshotInstalled(Struct, frozen=True):
-    """A report that the owner has installed a snapshot, in one atomic, durable write that also reset the stored log.
+    """A report that the caller has installed a snapshot, in one atomic, durable write that also reset the stored log.
 
-    The owner must first call `Raft.needs_snapshot` in the same turn. If that returns False, the transfer ends with
-    SnapshotFailed.
+    Before the installation, and in the same turn, the caller must call `Raft.needs_snapshot`. If that returns False, the
+    transfer ends with SnapshotFailed.
     """
 
     leader: ReplicaId
@@ -126,7 +129,7 @@ class Campaign(Struct, frozen=True):
 class Transfer(Struct, frozen=True):
     """A request to transfer leadership to the voter `to` (thesis 3.10).
 
-    The step returns an error if the request is rejected, and no result otherwise. During the transfer, proposals fail with
+    `Raft.step` returns an error if the request is rejected, and no result otherwise. During the transfer, proposals fail with
     Transferring. The transfer is aborted after a minimum election timeout.
     """
 
@@ -136,9 +139,9 @@ class Transfer(Struct, frozen=True):
 class ChangeConfiguration(Struct, frozen=True):
     """A request to change the group's voters and learners (paper section 6).
 
-    The result is an error or the ticket of the first entry. The change is complete when the target configuration, without
-    outgoing voters, is committed. A new replica starts as a learner, a learner can be promoted once it has nearly caught up,
-    and a voter must be demoted before it is removed.
+    The result is an error or the term and index (`Ticket`) of the change's first entry. The change is complete when the target
+    configuration, without outgoing voters, is committed. A new replica starts as a learner, a learner can be promoted once it
+    has nearly caught up, and a voter must be demoted before it is removed.
 
     voters, learners: the target, each sorted.
     places: the nodes of new replicas.
@@ -208,8 +211,8 @@ class Liveness(Protocol):
 class LogStorage(Protocol):
     """Read access to a replica's stored Raft log.
 
-    An entry is readable as soon as the owner has written it, even before it is durable. Raft caches recent entries and reads
-    only older ones through this interface.
+    An entry is readable as soon as it has been written, even before it is durable. Raft caches recent entries and reads only
+    older ones through this interface.
 
     Invariant: the first entry follows the snapshot, indexes are contiguous, and terms never decrease.
     """

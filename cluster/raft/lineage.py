@@ -32,12 +32,12 @@ LINES_PROTOCOL_VERSION: Final = 4
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
-    """The points at which a Raft log forked from earlier histories in a recovery or restore, oldest first.
+    """The points at which a recovery or restore began a new timeline of a Raft log, oldest first.
 
-    Each fork begins a numbered branch of the history, called a timeline.
+    A timeline is a numbered branch of the log, and the point at which it begins is called a fork.
 
     forks: the first index of each timeline after timeline 0.
-    lines: the numbers of those timelines, omitting trailing ones that are just their predecessor plus one.
+    lines: the numbers of those timelines. Numbers at the end are omitted if each is just its predecessor plus one.
     """
 
     forks: tuple[LogIndex, ...] = ()

@@ -49,14 +49,15 @@ class Configuration(Struct, frozen=True, array_like=True):
 
     outgoing: the old voters, in a joint configuration only (thesis 4.3). Every quorum then needs a majority of them too. A
         voter that is being demoted is already listed in `learners`.
-    highest: the highest replica ID ever used. IDs up to it are never given to new members (trap 12).
+    highest: the highest replica ID ever used. IDs up to it are never given to new members (trap 12 in
+        docs/internals/raft-traps.md).
     places: the node of each member, with at most one member per node. Raft does not use it, but it lets the log and snapshots
-        record the group's placement. Empty if the owner stores the placement elsewhere.
+        record the group's placement. Empty if the placement is stored elsewhere.
     recovered: the indexes at which the group continued from one survivor after a quorum loss. All later configurations keep
         them, because entries may have been lost at those points.
     lines: the numbers of the timelines that began at those indexes. Read both fields through `lineage`.
-    inherited: an index such that replaying the parent timeline up to it, and this log after it, yields the group's state; 0 if
-        none is known. Raft uses neither this field nor `loaded`.
+    inherited: a log index, or 0 if none is known. Replaying the parent timeline up to this index, and then the rest of this
+        log, yields the group's state. Raft uses neither this field nor `loaded`.
     loaded: whether a recovery synthesized this configuration for a replica that it loaded from the archive.
     """
 
@@ -106,7 +107,8 @@ class RequestVote(Struct, frozen=True, array_like=True, gc=False, tag=1):
 class RequestVoteReply(Struct, frozen=True, array_like=True, gc=False, tag=2):
     """A voter's response to RequestVote.
 
-    term: the request's term if the vote is granted, or the voter's own term if it is rejected (trap 17).
+    term: the request's term if the vote is granted, or the voter's own term if it is rejected (trap 17 in
+    docs/internals/raft-traps.md).
     pre: copied from the request.
     """
 
@@ -116,10 +118,11 @@ class RequestVoteReply(Struct, frozen=True, array_like=True, gc=False, tag=2):
 
 
 class AppendEntries(Struct, frozen=True, array_like=True, tag=3):
-    """A leader's request to append entries to a follower's log (paper 5.3). `runs` directly follow `previous_index`.
+    """A leader's request to append entries to a follower's log (paper 5.3).
 
-    Without runs, it is a probe or a commit notice. A probe has commit index 0 and is always answered. A notice carries a newer
-    commit index, and is answered only if the previous entry does not match or the follower already knew that index.
+    `runs` holds the entries, which directly follow `previous_index`. Without entries, the message is a probe or a commit
+    notice. A probe has commit index 0 and is always answered. A notice carries a newer commit index, and is answered only if
+    the previous entry does not match or the follower already knew that index.
     """
 
     term: Term
@@ -133,7 +136,8 @@ class AppendEntriesReply(Struct, frozen=True, array_like=True, gc=False, tag=5):
     """A follower's response to AppendEntries: its log either is durable up to `index` or does not match there.
 
     index: the last entry that the request verified if it was accepted, or its `previous_index` if it was rejected.
-    hint_index, hint_term: the follower's last entry that may match if rejected, or its commit index and term if accepted.
+    hint_index, hint_term: in a rejection, the follower's last entry that may match the leader's log. Otherwise the follower's
+    commit index and current term.
     """
 
     term: Term
@@ -146,7 +150,8 @@ class AppendEntriesReply(Struct, frozen=True, array_like=True, gc=False, tag=5):
 class SnapshotOffer(Struct, frozen=True, array_like=True, tag=6):
     """A leader's announcement of a snapshot to a follower that needs compacted entries (InstallSnapshot, paper section 7).
 
-    The follower responds with AppendEntriesReply if it does not need the snapshot. The owner transfers the data.
+    The follower responds with AppendEntriesReply if it does not need the snapshot. The data itself is transferred outside of
+    Raft.
     """
 
     term: Term
@@ -156,7 +161,7 @@ class SnapshotOffer(Struct, frozen=True, array_like=True, tag=6):
 class TimeoutNow(Struct, frozen=True, array_like=True, gc=False, tag=7):
     """A leader's request that the target of a leadership transfer campaign immediately (thesis 3.10).
 
-    The receiver ignores it unless it is in `term` and its log ends at `last_index` (trap 38).
+    The receiver ignores it unless it is in `term` and its log ends at `last_index` (trap 38 in docs/internals/raft-traps.md).
     """
 
     term: Term

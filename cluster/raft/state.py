@@ -58,7 +58,7 @@ class State:
     heard_ms: when the last message from `leader` arrived. Without leases, quiescing clears it.
     promised_until_ms: with leases, the time before which this replica must not vote for another candidate, regardless of what
         it has since learned about the leader.
-    stalled: whether the owner is unable to apply the next committed entry yet.
+    stalled: whether the state machine is unable to apply the next committed entry yet.
     lost_leader, lost_ms, lost_retries: the leader that was reported lost, the time of the loss, and the fast retries since.
     votes: the votes in the current election or pre-vote. The replica's own is added once write `self_vote_sequence` is durable.
 

@@ -57,12 +57,14 @@ class Repair:
 class Audit:
     """The result of auditing whether one command's payload leaked to a viewer.
 
+    The audit replays the document's history with that payload changed, and compares what the viewer receives in the two runs.
+
     viewed: the number of positions compared.
     differing: the number of positions at which the viewer received different data.
     first, seen: the first such position, and its diff. Responses and events use the paths `ANSWER` and `EVENTS`.
     views: the views and HTTP pages that can read private fields.
     repairs: the changes by operators, which no policy restricts.
-    unmatched: the number of commands, such as alarms, that ran in only one of the two histories. A viewer can infer from the
+    unmatched: the number of commands, such as alarms, that ran in only one of the two runs. A viewer can infer from the
     positions that such a command ran.
     """
 

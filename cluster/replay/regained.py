@@ -32,7 +32,8 @@ class Regained(NamedTuple):
 
     patch: the patch to the current state.
     reason: the reason to record in the history.
-    left_out: the paths of lists that were skipped because they have changed since, so their elements cannot be matched.
+    left_out: the paths of the lists that the patch skips. They have changed since the upgrade, so their elements cannot be
+    matched.
     """
 
     patch: Patch

@@ -67,7 +67,7 @@ UPGRADER = Principal("upgrade", "moot")
 
 @dataclass(frozen=True, slots=True)
 class Past:
-    """One command from a document's history, as input to a shadow replay.
+    """One command from a document's history, as input to a shadow replay, which compares old and new code on that history.
 
     kind: the command kind, named as in an exported file.
     code: the name of its result code.
@@ -98,9 +98,9 @@ class Past:
 class Difference:
     """One difference between the behavior of old and new code on a document's history.
 
-    what: the category. The final upgrade can differ in `upgrade` (it fails), `state`, `view` or `aggregate` (the document's
-    contribution). Replayed commands can differ in `outcome`, `answer`, `message` (it would be rejected), `effect` (on the
-    state) or `steps`.
+    what: the category of the difference. The comparison replays the commands, and then upgrades the document to the new code. A
+    command can differ in `outcome`, `answer`, `message` (the new code would reject it), `effect` (its change to the state) or
+    `steps`. The upgrade can differ in `upgrade` (it fails), `state`, `view` or `aggregate` (the document's contribution).
     why: the traceback through the author's code, if the new code failed.
     """
 
@@ -120,7 +120,7 @@ class Difference:
 
 @dataclass(slots=True)
 class Shadowed:
-    """The result of a shadow replay of one document.
+    """The result of a shadow replay, which runs one document's history under both the old and the new code.
 
     known: differences to ignore, because the deployed code already has them.
     counts: the number of differences by `Difference.what`.

@@ -28,8 +28,8 @@ _ALWAYS_RUN: Final = (CommandKind.THAW, CommandKind.FORK, CommandKind.HEAL)
 class WhatIf(Replay):
     """Replays a history in which one command's payload was changed.
 
-    absent: the number of logged commands that did not run.
-    added: the number of alarms that fired but are not in the log.
+    absent: the number of commands in the original history that did not run in this replay.
+    added: the number of alarms that fired in this replay but not in the original history.
     """
 
     def __init__(self, exported: dict[str, Any]) -> None:

@@ -32,7 +32,9 @@ _MARK = bytes((ISOLATING_MARK,))
 
 
 class AbandonedRun(NamedTuple):
-    """The range of a shard's log from an isolated command to the entry that isolated it unsafely.
+    """The range of a shard's log from an unsafely isolated command to the entry that isolated it.
+
+    An isolation is unsafe if some replica may already have run the command.
 
     line, until: the timeline and index of the isolating entry.
     time_ms: the time of that entry.

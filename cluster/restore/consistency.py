@@ -43,8 +43,8 @@ Arrange = Callable[[Container[ShardId]], Layout]
 class LeftOut(NamedTuple):
     """A summary of one shard's archived entries that a restore omits.
 
-    commands: the number of omitted commands, excluding those that only a base contains.
-    since_ms: the time of the first omitted entry, or else of that base.
+    commands: the number of omitted commands. Commands that are archived only as part of a base are not counted.
+    since_ms: the time of the first omitted entry. If only a base contains the omitted commands, it is the time of that base.
     in_latest: whether a restore with `--latest` includes the entries.
     """
 

@@ -29,7 +29,9 @@ ReadCauses = Callable[[LogSegment], Iterable[tuple[LogIndex, Sequence[Cause]]]]
 
 
 class Log(NamedTuple):
-    """One shard's archived log, including the entries that it inherited in a split, as input to the cut.
+    """One shard's archived log, as input to choosing the entry at which a restore ends each shard.
+
+    It includes the entries that the shard inherited in a split.
 
     start: the shard's first key hash.
     entries: the archived segments, in order.
@@ -46,11 +48,11 @@ class Log(NamedTuple):
 
 
 class Cut(NamedTuple):
-    """A cut through the logs of all shards.
+    """A cut through the logs of all shards: the entry at which a restore ends each shard.
 
     ends: the last included entry of each shard.
-    forced: by shard, the first entry that has a missing cause but is included because it is at or below the shard's floor. The
-    cut is consistent if this is empty.
+    forced: for each shard, the first included entry that depends on an excluded entry of another shard. Such an entry is
+    included only because the shard cannot end earlier (`Log.floor`). The cut is consistent if this is empty.
     """
 
     ends: dict[ShardId, LogIndex]
@@ -75,7 +77,7 @@ def newest_cut(logs: Iterable[Log], read: ReadCauses) -> Cut:
 
 
 class _Frontier:
-    """The candidate cut: the current end of each shard's log while `newest_cut` lowers them."""
+    """The candidate end of each shard's log, while `newest_cut` moves the ends back in search of a consistent cut."""
 
     def __init__(self, logs: Iterable[Log]) -> None:
         self.logs = sorted(logs, key=lambda log: log.start)

@@ -40,8 +40,8 @@ DOCUMENTS_NAMED = 10
 class Load(NamedTuple):
     """The data that one shard loads from the archive.
 
-    source: a complete restore source, or the segments that extend a surviving replica's log.
-    keeps: whether a given document of that source stays in the shard.
+    source: either a base with the log entries after it, or only the entries that extend a surviving replica's log.
+    keeps: returns whether a given document of that source stays in the shard.
     """
 
     shard: ShardId
@@ -50,7 +50,7 @@ class Load(NamedTuple):
 
 
 class LackingCode(NamedTuple):
-    """A bundle that a plan needs and the archive cannot supply.
+    """A bundle that a restore or recovery needs and that the archive cannot supply.
 
     problem: why the bundle is unusable.
     document: a document whose checkpoint references it, or None if only commands do.
@@ -64,15 +64,16 @@ class LackingCode(NamedTuple):
 
 @dataclass(frozen=True)
 class Lacks:
-    """The dependencies of a plan that the archive cannot supply.
+    """The objects that a restore or recovery needs and that the archive cannot supply.
 
     problems: the fault of each unusable object by name, including bundles and packs that the plan does not need.
     bundles: the hashes of the readable bundles.
     code: the needed bundles that are not readable, by hash.
-    stubs: the stubs whose pack is unreadable.
-    files_unarchived: the number of files that commands upload and that are not archived. A document may have refused them.
+    stubs: the references to cold documents whose pack is unreadable.
+    files_unarchived: the number of files that commands uploaded and that are not archived. Such a file may not be needed,
+    because the document may have refused the command.
     bases: the unreadable bases. If there are any, the other fields are incomplete.
-    shelves: see `find_lacks`.
+    shelves: whether the data is loaded into the archive's own cluster, which replays the commands that offload documents.
     """
 
     problems: dict[str, str]
@@ -183,7 +184,7 @@ def _entries(archive: Archive, loads: Sequence[Load]) -> Iterator[tuple[Load, Ru
 class _Needs:
     """A collector of the bundles, packs and large files that checkpoints and log entries reference.
 
-    cluster: the id of the cluster if it replays SHELVE commands, otherwise None.
+    cluster: the id of the cluster if it replays the commands that offload documents (SHELVE), otherwise None.
     bundles: the hashes of the available bundles.
     code: the referenced bundles that are not available.
     files: the hashes of the files that commands upload.

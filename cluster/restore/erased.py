@@ -32,12 +32,12 @@ document has an empty name, so this command has no effect.
 
 
 class Erased:
-    """The set of documents that a restore omits because they were erased later.
+    """The set of documents that a restore omits because they were erased after its target time.
 
-    lines: by document hash (`cluster.archive.erased`), the newest timeline with an erasure that is not restored.
-    owners: the first key hash and the final timeline of each restored shard, in order. A shard in a later timeline keeps the
-    document, because a recovery lost the erasure and the cluster continued with the document.
-    histories: how many of the documents still existed, because only their history was erased.
+    lines: for each such document, the newest timeline in which it was erased. The key is a hash (`cluster.archive.erased`).
+    owners: the first key hash and the final timeline of each restored shard, in order. If a shard's timeline is later than that
+    of the erasure, the shard keeps the document: a recovery lost the erasure, and the cluster continued with the document.
+    histories: how many of the documents continued to exist, because only their history was erased.
     """
 
     def __init__(

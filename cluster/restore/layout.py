@@ -32,8 +32,9 @@ from cluster.shardmap.map import MapState, Shard
 class Layout(NamedTuple):
     """The shards of a restored cluster and their sources.
 
-    pasts: the restore source of each shard.
-    sources: the archived history to which each restore source belongs, which may be an ancestor's.
+    pasts: for each shard, the base and log entries from which it is restored.
+    sources: for each shard, the archived timeline to which that data belongs. It may be that of a shard from which this one was
+    split.
     """
 
     shard_map: MapState

@@ -35,7 +35,9 @@ def check_objections(objections: Mapping[str, str]) -> None:
 
 
 class Provenance:
-    """A comparison of an archive with the survivors' evidence of their own history. Its methods may raise Unavailable.
+    """A check of whether an archive was written by the cluster that is being recovered, based on the surviving nodes' evidence.
+
+    Its methods raise Unavailable if the object store cannot be reached.
 
     archive_id: the stored id of the archive; empty if it is unreadable or the archive is from release 0.2 or 0.3.
     """

@@ -71,12 +71,12 @@ class Plan:
     """The plan of a restore: the source of each shard, and the data that is left out.
 
     metadata: the lost cluster's metadata, with its own shard map.
-    pasts: the restore source of each shard, including shards that `shard_map` omits.
-    erased: the documents that are omitted because they were erased later.
+    pasts: the base and log entries from which each shard is restored, including shards that `shard_map` omits.
+    erased: the documents that are omitted because they were erased after the target time.
     files: whether the archive has large files.
     newest_ms: the time of the newest restored command.
     left_out: the archived commands that are omitted.
-    unverified: the reasons why the cut may be inconsistent; empty if it is consistent.
+    unverified: the reasons why the restored shards may be inconsistent with each other; empty if they are consistent.
     hidden: by shard, an unreadable object that may contain later entries. Accepted only with `skip_unreadable`.
     lost: the documents that are omitted because their packs are unreadable. Accepted only with `skip_unreadable`.
     unreadable: the packs and other objects that the plan references but can proceed without.
@@ -489,7 +489,7 @@ class _Log:
     """A builder for the Raft log of one restored shard.
 
     line: the timeline that the restore begins.
-    lineage: the shard's lineage, whose last fork is the restore.
+    lineage: the shard's lineage, whose last timeline is `line`.
     """
 
     def __init__(self, shard: ShardId, past: RestoreSource, line: int, node: NodeId, engine: Engine) -> None:

@@ -54,7 +54,8 @@ class LogSegment(NamedTuple):
 
     name: the name of the object.
     time_ms: the time of the last entry that has a timestamp.
-    causes: the newest cause in each shard over all entries (`cluster.shard.model.causes`).
+    causes: for each shard on which these entries causally depend, the newest entry that they depend on
+    (`cluster.shard.model.causes`).
     erasures: the erasures in all entries. Neither this nor `causes` is updated when the segment is trimmed.
     """
 
@@ -86,8 +87,8 @@ class Division(NamedTuple):
     """An archived shard split: entry `at` of `shard` gave the hash range `interval` to a child.
 
     lineage: the lineage of the timeline that contains the entry.
-    born: the child's initial lineage. It is older than `lineage` if a survivor shipped the entry again. It is None if the entry
-    only narrows `shard`, because the child already has its own history.
+    born: the child's initial lineage. It is older than `lineage` if a survivor of a recovery archived the entry again. It is
+    None if the entry only narrows the range of `shard`, because the child already has a log of its own.
     """
 
     shard: ShardId
@@ -113,7 +114,7 @@ class LogLineage:
 
     newest_ms: the time of the newest entry or base.
     terms: the first and last archived index of each term.
-    excluded: the bases that no restore source may use.
+    excluded: the bases from which the shard must not be restored.
     """
 
     lineage: Lineage
@@ -238,7 +239,7 @@ class RestoreSource(NamedTuple):
 
     base: None if the entries start at index 1.
     entries: all segments after the base, in order.
-    lineage: the lineage of the history to which they belong.
+    lineage: the lineage of the log to which the entries belong.
     last: the highest index in any checkpoint or entry.
     """
 

@@ -34,10 +34,13 @@ _CREATIONS = (CommandKind.CREATE, CommandKind.FORK)
 
 
 class ArchiveSource:
-    """A view of the archive for one quorum recovery. The constructor raises ArchiveDamaged.
+    """The archived data from which one quorum recovery can rebuild shards.
+
+    The constructor reads the archive's catalog, and raises ArchiveDamaged if an object changes while it is being read.
 
     starts: the first hash of each shard that the survivors know.
-    histories: the newest entries of every timeline, and every restore source.
+    histories: the candidates to recover from: the newest entries of every timeline, and every usable base with its later
+    entries.
     problems, highest_line: see `Catalog`.
     """
 

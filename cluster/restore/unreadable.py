@@ -17,7 +17,7 @@ from cluster.restore.restore_source import RestoreSource
 
 
 class Unreadable(NamedTuple):
-    """An unreadable object that a plan skips only with the operator's consent.
+    """An unreadable archive object that a restore or recovery skips only with the operator's consent.
 
     reason: a description of the resulting loss.
     """

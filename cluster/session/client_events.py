@@ -48,13 +48,13 @@ class Settings:
     window: how many sequence numbers per document may be in use, counted from the oldest unanswered write. It must not exceed
         the server's `session_window`, or the server evicts replies that are still needed.
     queued_max: how many operations may await a reply. Further operations fail with OVERLOADED.
-    documents_max: for how many documents the client tracks sequence numbers. Above this, it drops the idle ones and starts a
-        new session. While many documents are busy, it tracks up to twice the number of busy ones.
+    documents_max: the number of documents for which the client tracks sequence numbers. Above this, the client forgets the idle
+        documents and starts a new session. While many documents are busy, the limit rises to twice the number of busy ones.
     operation_timeout_ms: an operation that has no reply after this time fails with OUTCOME_UNKNOWN or UNAVAILABLE.
-    reply_timeout_ms: the longest expected reply latency of a lightly loaded gateway. After a fifth of this time in silence, the
-        client probes the gateway. After another fifth, it also connects to a second gateway and uses whichever responds first.
-        The next attempt of each operation gets twice the time. If there is no other gateway, the client closes the connection
-        after three times `reply_timeout_ms`.
+    reply_timeout_ms: the longest expected reply latency of a lightly loaded gateway. If the gateway is silent for a fifth of
+        this time, the client probes it. After another fifth, the client also connects to a second gateway and uses whichever
+        responds first. The next attempt of each unanswered operation gets twice the timeout. If there is no other gateway, the
+        client closes the connection after three times `reply_timeout_ms`.
     backoff_min_ms, backoff_max_ms: the bounds of the delay between attempts. The delay doubles, with jitter, and is longer if
         the server requests it.
     watch_credit_bytes: how many bytes of deltas may be in flight or unconsumed per watch. Capped at 4 MiB.
@@ -108,7 +108,7 @@ class Watched(Struct, gc=False):
 
     watch: the application's ID for the watch.
     epoch, index: the position to resume after. Index -1 requests a full view.
-    arguments: the arguments of views and windows, as JSON.
+    arguments: the arguments of parameterized views and paginated tables, as JSON.
     query: an aggregate or index to watch instead of a document. `key` is then empty.
     """
 
@@ -122,7 +122,7 @@ class Watched(Struct, gc=False):
 
 
 class Asked(Struct, gc=False):
-    """An input event: the application changes the arguments of a watch's views and windows.
+    """An input event: the application changes a watch's arguments, which parameterize its views and paginated tables.
 
     version: a number that increases with each change of the arguments.
     """
@@ -193,14 +193,14 @@ Event = Submitted | Watched | Asked | Presented | Unwatched | Consumed | Connect
 
 
 class Answered(Struct, gc=False):
-    """An effect that delivers the reply to one of the application's operations."""
+    """An output event that delivers the reply to one of the application's operations."""
 
     ticket: int
     reply: Reply
 
 
 class Changed(Struct, gc=False):
-    """An effect that delivers a change of a watched document.
+    """An output event that delivers a change of a watched document.
 
     Each delta follows on from the previous one, or is a full view.
     """
@@ -210,7 +210,7 @@ class Changed(Struct, gc=False):
 
 
 class ArgumentsRefused(Struct, gc=False):
-    """An effect that reports that the server rejected a watch's new arguments. The watch continues with the previous ones.
+    """An output event: the server rejected a watch's new arguments. The watch continues with the previous ones.
 
     version: the version of the rejected arguments, or 0 if the presence value was rejected.
     """
@@ -221,7 +221,7 @@ class ArgumentsRefused(Struct, gc=False):
 
 
 class Ended(Struct, gc=False):
-    """An effect that reports that a watch has ended permanently."""
+    """An output event: a watch has ended permanently."""
 
     watch: int
     failure: Failure
@@ -247,7 +247,7 @@ class Effects:
 
     happened: notifications for the application, in the order in which the server sent them.
     disconnect: the caller must close the connection and open another.
-    doubt: the gateway may be hung. The caller should find another healthy gateway and switch, unless this one responds first.
+    doubt: the gateway may be hung. The caller should switch to another healthy gateway, unless the current one responds first.
     elsewhere: a rejection from a gateway that cannot reach a document's leader. It lists gateways that can.
     """
 

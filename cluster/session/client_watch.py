@@ -42,7 +42,8 @@ class WatchState:
         the watch and the document sees no disconnect.
     epoch, index: where the next patch must start. The index is -1 if a full view is needed.
     shown: the last delivered position. A full view from an earlier position is stale.
-    arguments: the arguments of views and windows, by version: the last accepted ones, and newer ones that may yet be rejected.
+    arguments: the watch's arguments, by version. This includes the last accepted version, and newer ones that the server may
+        yet reject.
     version: the newest version of the arguments.
     shown_version: the version from which the delivered view was computed.
     opened_version: the version with which the last subscription was opened.

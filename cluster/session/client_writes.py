@@ -46,9 +46,11 @@ class Pending:
 
     wire_id: the ID of the attempt in flight, or 0 between attempts.
     ambiguous: whether a lost attempt may have executed.
-    floor: the last sequence number known to be consumed when the attempt was sent. Its reply may predate later ones.
+    floor: the last sequence number that was known to be consumed when the attempt was sent. The attempt's reply may not reflect
+    numbers that were consumed later.
     patience: a multiplier for the reply timeouts. It grows after a timeout, because the network may be slow.
-    settled: whether the application has its reply. A write that timed out may still be resent, to keep later writes in order.
+    settled: whether the application has received a result. A write that timed out may still be resent, to keep later writes in
+    order.
     """
 
     __slots__ = (
@@ -97,10 +99,11 @@ class DocumentWrites:
     blocked: nothing is sent until all attempts in flight are answered and the backoff has expired. Then all of `sent` is resent
         in order, or only the first write when probing.
     failed: whether an attempt has failed since the writes were last sent.
-    tainted: a write was rejected while an earlier attempt of it may still execute and consume a number that appears free.
+    tainted: whether a write was rejected although an earlier attempt of it may still execute. That attempt would consume a
+        sequence number that appears to be free.
     refusal: the server limit that the writes have hit since the last accepted write.
-    overloaded: the overload rejection with the latest retry time, kept until no writes are queued. Later writes only get a
-        sequence gap error, but they are delayed for the same reason.
+    overloaded: the overload rejection with the latest retry time, kept until no writes are queued. It also applies to the
+        writes after the rejected one, although the server reports only a sequence gap for those.
     """
 
     __slots__ = (

@@ -54,9 +54,9 @@ class KeyBlock(Struct, frozen=True, array_like=True):
 
 
 class StoredKeys(Struct, frozen=True, array_like=True):
-    """The stored form of the evicted idempotency keys of one kind (client or gateway), oldest first.
+    """The stored form of a document's evicted idempotency keys of one kind (client- or gateway-generated), oldest first.
 
-    clock_ms: the retention clock, which is the total time counted so far.
+    clock_ms: the clock by which keys expire. It is the total time that has counted toward their retention so far.
     entry_ms: the time of the log entry that evicted the newest key.
     """
 

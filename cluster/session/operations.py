@@ -72,10 +72,12 @@ class Consistency(enum.IntEnum):
 
 
 class Cause(Struct, frozen=True, array_like=True, order=True, gc=False):
-    """A causal dependency: the log entry on which data exchanged between documents depends (`cluster.shard.model.causes`).
+    """A causal dependency: the log entry that produced data that one document passes to another.
 
-    start: the first key hash of the entry's shard. Unlike a shard ID, it has an owner even if the split that created the shard
-        is lost.
+    See `cluster.shard.model.causes`.
+
+    start: the first key hash of the entry's shard. It is used instead of the shard ID, because some shard owns that hash even
+        if a recovery loses the split that created the shard.
     line: the timeline of the shard's log (`cluster.archive.logs`).
     """
 
@@ -101,9 +103,9 @@ class Operation(Struct, array_like=True, gc=False):
     principal: `agent@authority`, as authenticated by the gateway.
     key: empty for LIST, QUERY and WORK, which address all of a space's documents in one shard (a client's QUERY addresses all
         shards). Also empty for a WATCH of an aggregate, which the gateway's node serves (`cluster.core.clients.live_queries`).
-    channel: for SEND, the handler. For ADD, the tally; the gateway's node coalesces these operations and does not forward them.
-        For CONTROL, the admin call, which clients cannot send. For READ: empty for the view, a blob's hash with a chunk number
-        after a slash, or HTTP_CHANNEL for the response to an HTTP request.
+    channel: depends on the kind. For SEND, it is the handler. For ADD, it is the tally; the gateway's node coalesces ADD
+        operations and does not forward them. For CONTROL, which clients cannot send, it is the admin call. For READ, it selects
+        what to read: the view (empty), a chunk of a blob (`hash/number`), or the response to an HTTP request (HTTP_CHANNEL).
     payload: a UTF-8 JSON object of parameters (CREATE, SEND, ADD, CONTROL), {"ask", "value"} (ANSWER), an HTTP request (SEND
         and READ on HTTP_CHANNEL), an order (WORK; also REPAIR, THAW, FORK and ERASE, which clients cannot send), a Delivery
         (DELIVER, which only documents send; see `cluster.documents.handlers.outbox`), or a FollowOrder (a WATCH of an export by
@@ -280,7 +282,8 @@ class Delta(Struct, array_like=True, gc=False):
     arguments: the arguments version after the change.
     failure: if set, the error that ends the watch.
     emitted: the events emitted since the previous position. No other delta repeats them.
-    crowd: the watch group that the watch belongs to from now on, or 0. The watch receives what the leader sends to the group.
+    crowd: the watch group that the watch belongs to from now on, or 0. A member receives every delta that the leader sends to
+    its group.
     code: identifies the document's code if the viewer does not know it yet (see `code_name`).
     cause: set only in updates for documents that link to this one.
     """

@@ -28,9 +28,10 @@ ClientT = TypeVar("ClientT")
 class SpreadRules:
     """The thresholds for rebalancing clients across gateways.
 
-    surplus_min, surplus_share: a gateway may exceed its share by this many clients or by this fraction, whichever is greater.
+    surplus_min, surplus_share: a gateway may exceed its fair share of clients by `surplus_min` clients or by the fraction
+    `surplus_share`, whichever is greater.
     asked_max: how many clients are asked to move in one round.
-    stays_ms: how long a client stays before it may be asked to move.
+    stays_ms: how long a client stays on a gateway before it may be asked to move.
     """
 
     surplus_min: int = 32

@@ -81,8 +81,8 @@ class Answer(Struct, frozen=True, array_like=True, gc=False):
 
     code, body: the command's outcome.
     epoch, index: the document's position after the command.
-    digest: the command's checksum, or empty if its payload was canonicalized by a version of the code other than the
-    document's.
+    digest: the command's checksum. It is empty if the payload was canonicalized by code other than the code that the document
+    runs.
     """
 
     sequence: int

@@ -27,7 +27,7 @@ class AmnesiaNote(Struct, frozen=True, array_like=True):
     """The stored upper bound on the entries that a replica applied before a power loss.
 
     generation: the node's first boot generation after the power loss.
-    bound: the replica applied no later entry before that boot.
+    bound: a log index. Before that boot, the replica applied no entry after this index.
     """
 
     generation: int
@@ -40,7 +40,7 @@ _decode_note = of_msgpack(AmnesiaNote, StorageDamaged, "cannot decode the stored
 class Amnesia:
     """One replica's upper bound on the entries that it applied before the node's last power loss.
 
-    It exists only on nodes that have lost power. Raises StorageDamaged if the stored bound is unreadable.
+    It exists only on nodes that have lost power. The constructor raises StorageDamaged if the stored bound is unreadable.
 
     generation: the node's first boot generation after that power loss.
     """

@@ -25,19 +25,21 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
 
     line: the timeline that this progress refers to (`cluster.raft.lineage`).
     through: all existing entries of that timeline up to this index are archived.
-    base: the log index of the latest complete base after which no entry up to `through` is missing, or 0 if there is none.
+    base: the log index of the latest complete base from which the archived log continues without a gap up to `through`, or 0 if
+    there is none.
     based_ms: the shard time at which that base started.
     marks: the times and indexes of earlier bases. Recorded only if cold documents are offloaded.
     archive: the ID of the archive (`cluster.archive.identity`). Empty if stored by release 0.3 or earlier.
-    files_checked: whether the large files that count as archived are known to be in that archive.
+    files_checked: whether the large files that are marked as archived have been verified to be in that archive.
     refills: how many times a leader has started over because the object store was replaced or had lost objects.
     base_folder: the location of the base, which audits check (`cluster.core.archiving.audit`).
-    logs: the log objects that audits check. These are the latest object with entries after the base, an earlier one, and any
-    objects between them that an undetected rollback may have removed.
-    healed: the last archived entry that contains a heal. Earlier bases do not count.
+    logs: the log objects that audits check. The list holds the latest object with entries after the base, and one earlier
+    object. It also holds any objects between the two that an undetected rollback of the object store may have removed.
+    healed: the last archived entry that contains a heal. The shard needs a new base if its latest one precedes this entry.
     gap: whether entries are missing from the archive, with no base after them yet.
     logs_dropped: whether there were too many unverified log objects for `logs`, so that no audit can verify the base.
-    foreign: the ID of the last archive found to hold a different history of the shard (`cluster.core.archiving.ownership`).
+    foreign: the ID of the last archive whose log of this shard was found to differ from the replica's
+    (`cluster.core.archiving.ownership`).
     days: the first log object with entries after the base, and the first one of each later day. Audits check these too.
     """
 

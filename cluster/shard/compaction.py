@@ -25,13 +25,13 @@ class CompactionConfig:
 
 
 class SnapshotRetention(NamedTuple):
-    """The log positions that a leader retains so that followers can replay from their snapshot points.
+    """The log positions that a leader retains so that followers can replay the log after installing a snapshot.
 
     The value is immutable, and all replicas that are not sending a snapshot share `NOTHING_RETAINED`.
 
-    sending: the snapshot point of each follower whose transfer is running.
+    sending: the snapshot point (the log index of the snapshot) of each follower whose transfer is running.
     interrupted: the snapshot point of each interrupted transfer. A transfer can resume only if the log still includes its
-    point, so the log is retained as it is for a lagging follower.
+    point, so the leader retains the log under the same limit as for a lagging follower.
     """
 
     sending: Mapping[ReplicaId, LogIndex] = NO_ENTRIES

@@ -37,7 +37,7 @@ class LoggedIsolation(Struct, frozen=True, array_like=True):
 
 
 class Promise(Struct, frozen=True, array_like=True):
-    """A replica's durable promise not to run one command.
+    """A replica's durable promise not to run one command, so that the command can be isolated or aborted safely.
 
     index, term: the entry that contains the command.
     offset: the command's offset in that entry.
@@ -80,10 +80,11 @@ def store_note(records: RecordStore, note: IsolationNote, batch: Batch) -> None:
 class Isolations:
     """The commands that one replica must not run, because they are isolated or because it has promised not to.
 
-    Raises StorageDamaged if the stored isolations are unreadable.
+    The constructor raises StorageDamaged if the stored isolations are unreadable.
 
     newest: the isolation whose entry was applied most recently since startup.
-    unsafe_at: the last entry with an unsafe isolation that was applied since startup, or 0 if there is none.
+    unsafe_at: the last entry applied since startup that isolates a command that a replica may already have run, or 0 if there
+    is none.
     """
 
     __slots__ = ("_log", "_records", "logged", "newest", "promises", "unsafe_at")

@@ -25,7 +25,7 @@ _LAST_MS = (1 << 63) - 1
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """The result of searching a shard for handlers that its documents will still call.
+    """The result of searching a shard for handlers that a pending alarm or ask will call.
 
     handlers: the requested handlers that have pending calls.
     complete: whether all documents were searched.

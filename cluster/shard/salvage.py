@@ -52,11 +52,11 @@ class Unsalvageable:
 class Salvage:
     """A plan for turning a replica with a corrupt log into one that can be opened. `write` carries it out.
 
-    Raises StorageDamaged if the replica cannot be salvaged.
+    The constructor raises StorageDamaged if the replica cannot be salvaged.
 
-    first: see `open_replica`.
+    first: the configuration that applies if the log has no snapshot.
     applied: all checkpoints include the entries up to this index.
-    saved: no checkpoint includes an entry that is later than both this index and the log.
+    saved: the entries that any checkpoint includes end at this index or at the end of the log, whichever is later.
     last_index, last_term, configuration: the end of the remaining log.
     splits: the split point and log index of each split after `applied`.
     damaged_through: the last entry that is deleted from the end of the log, or 0 if none is.

@@ -44,7 +44,7 @@ class Shard(Struct, frozen=True, array_like=True):
     """One shard's entry in the shard map.
 
     start, end: its half-open range of key hashes. Both are 0 for the system shard.
-    epoch: increases with every change to this entry.
+    epoch: the version of this entry, which increases with every change. It is unrelated to a document's epoch.
     replicas: its voters and their nodes, sorted by replica.
     configured: the index in the shard's own log at which these became its voters, or 0 for the initial voters.
     """

@@ -23,7 +23,7 @@ from cluster.shardmap.map import MapState, Placement, Shard, ShardMap, Split
 
 @dataclass(frozen=True, slots=True)
 class SplitPoint:
-    """A candidate key hash at which to split a shard, and how evenly it divides the weight.
+    """A candidate key hash at which to split a shard, and how evenly it divides the shard's weight (its size or load).
 
     at: the first hash of the upper half.
     below: the fraction of the weight in the lower half, from 0 to 1.

@@ -49,10 +49,10 @@ _KINDS = (
 
 
 class Waiting(NamedTuple):
-    """A document's pending work and file references, which are indexed so that they can be found without loading it.
+    """A document's pending work and file references. They are indexed, so that they can be found without loading the document.
 
     due_ms: the earliest due time of an alarm or ask, in Unix milliseconds.
-    asked: the principals for which it has open asks, sorted.
+    asked: the principals for which the document has open asks, sorted.
     connected: whether it has connections, which must eventually be closed.
     woken: whether its links stay active while it is not in memory.
     sends: whether it has messages in flight to other documents.
@@ -75,7 +75,8 @@ NOT_WAITING = Waiting()
 class RecordStore:
     """The store of one shard's document checkpoints, their index, and the shard's metadata values.
 
-    generation: the current set of checkpoints, which is 0 for a new shard.
+    generation: the number of the current set of checkpoints, which is 0 for a new shard. Installing a snapshot switches to the
+    next set.
     interval: the range of key hashes that the shard owns. Documents outside it are hidden. None hides nothing.
     """
 

@@ -94,9 +94,9 @@ class GossipTransport:
 
     core: the state machine, which must use `clock_ms()` as its clock.
     host, port: the listen address for both datagrams and streams.
-    on_changes: called with the member changes after each step that has any. It may call back into this object.
-    on_cut: called with each batch of changes to the published view.
-    data_path: returns a node's boot generation on the data path and whether it is reachable there, or None if it is unknown.
+    on_changes: called with the member changes whenever the state machine reports any. It may call back into this object.
+    on_cut: called with each batch of changes to the published membership.
+    data_path: returns a node's boot generation and reachability as seen on the Raft connections, or None if they are unknown.
     seal: if set, encrypts all outgoing packets and drops incoming ones that fail authentication.
     """
 

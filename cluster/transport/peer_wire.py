@@ -160,8 +160,8 @@ class Introduction(msgspec.Struct, frozen=True, array_like=True, tag=3):
     key: in a secure cluster, the fingerprint of the node's key, in hexadecimal.
     invitation: in a secure cluster, the secret of the invitation that the node uses.
     client_address: the `host:port` for clients, if it differs from `host` and `client_port`.
-    starting: whether the node only asks for permission to start, which requires that it is registered and that no other process
-        has its name.
+    starting: whether the node only asks for permission to start. Permission is granted if the node is registered and no other
+        process is using its name.
     secrets: the version number of the node's cluster secrets. If they have been rotated, the response carries the latest.
     """
 

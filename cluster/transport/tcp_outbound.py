@@ -93,7 +93,8 @@ class Link:
 
     close_inbound: closes a peer's inbound connections.
 
-    Invariant: between two calls to `on_connected`, there is at most one `on_disconnected` of each kind.
+    Invariant: between two calls to `on_connected`, `on_disconnected` is called at most once for a lost connection and at most
+    once for a refused one.
     """
 
     __slots__ = (

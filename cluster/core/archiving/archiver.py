@@ -54,12 +54,12 @@ FIRST_BYTES: Final = 4 * 1024
 
 
 class Archiver:
-    """The node's coordinator for continuous backup, which drives the shippers, audits and cold storage of all its shards.
+    """The node's coordinator for continuous backup, which drives the uploads, audits and cold storage of all its shards.
 
     bundle: returns a bundle by its hash, or None if this node does not have it.
     entropy: returns the given number of random bytes.
-    knows_archive: whether a node understands progress reports. Older releases do not.
-    gaps: the number of gaps that the archived logs of shards led here have acquired since this node started.
+    knows_archive: returns whether a peer understands reports of archiving progress. Older releases do not.
+    gaps: how many gaps have appeared, since this node started, in the archived logs of the shards that it leads.
     """
 
     def __init__(

@@ -53,7 +53,7 @@ DAYS_MAX: Final = 16
 
 @dataclass(slots=True)
 class _Audit:
-    """One audit of a shard's objects in the store.
+    """One check that a sample of a shard's archived objects still exists in the object store.
 
     archived: the archiving progress that is being checked.
     waiting: the number of outstanding requests.
@@ -90,9 +90,9 @@ class _Progress:
 
 
 class Auditor:
-    """A background check that samples the archived objects of the shards led here to detect data loss in the store.
+    """A background check that detects data loss in the object store by sampling the objects of the shards that this node leads.
 
-    intact: called with a shard and the progress that an audit confirmed.
+    intact: called with a shard and the archiving progress that an audit confirmed.
     lost: called with a shard for which an object is missing.
     trouble: the error of the last request; empty if it succeeded.
     """

@@ -67,12 +67,14 @@ CODE_PAUSE_MS = 3_600_000.0
 class Base:
     """The state of a base backup that is being written.
 
+    The base's point is the log index up to which every checkpoint in the base is complete.
+
     led_term: the term in which this node leads the shard.
     term, time_ms: the term and the shard's time at the base's point.
     began_ms, commands: the shard's time and the replica's command count when the base was started.
     through: the highest index in any checkpoint read so far.
     saved: whether every checkpoint on disk is complete up to the point.
-    files: the hashes of the large files that documents referenced at that time.
+    files: the hashes of the large files that the shard's documents reference.
     files_after: the cursor for reading `files`; None when done.
     after: the cursor for reading checkpoints.
     codes, packs: the bundles and packs that the checkpoints reference.
@@ -125,8 +127,8 @@ class BaseWriter:
 
     boot: this node's boot count.
     written: called when a base is complete.
-    lost: called with a shard that already has a base, if the store has lost any of its packs.
-    hurry_log: see `LogShipper.hurry`.
+    lost: called with a shard that already has a base, if the object store has lost any of the shard's packs.
+    hurry_log: starts the next log object without waiting for the usual interval.
     """
 
     def __init__(

@@ -13,11 +13,12 @@ class ArchiveConfig:
     every_ms: the interval between two log objects.
     object_bytes: the size limit for the entries or checkpoints in one object.
     backlog_bytes: the maximum amount of log that a node retains only because it is not archived yet.
-    base_commands, base_every_ms: a shard gets a new base after this many commands, or after this time if it has changed.
+    base_commands, base_every_ms: a shard gets a new base after `base_commands` commands. If the shard has changed at all, it
+    also gets one after `base_every_ms`.
     base_bytes_per_second: the rate at which checkpoints are read for bases. The default uses about 5% of a core.
-    file_bytes_per_second: the rate limit for shipping large files, and for fetching those that no client is waiting for.
+    file_bytes_per_second: the rate limit for uploading large files, and for downloading those that no client is waiting for.
     cold_after_ms: the idle time after which a document is offloaded; 0 disables offloading.
-    cold_bytes_min: smaller checkpoints are not offloaded, because a stub would take as much space.
+    cold_bytes_min: smaller checkpoints are not offloaded, because the stub that replaces them on disk would take as much space.
     kept_ms: the retention period of the archive.
     address: the address of the store, which must be the same on all nodes.
     """

@@ -34,11 +34,11 @@ class LogEvidence(NamedTuple):
 
 
 class Evidence(NamedTuple):
-    """One node's evidence on whether an archive holds this cluster's history.
+    """One node's evidence on whether an archive was written by this cluster, and not by a diverged copy of it.
 
-    shipped: whether a replica has recorded progress in that archive.
-    refuted: whether a replica has found a different history in that archive.
-    knows_other_history: whether a replica has found a different history in any archive.
+    shipped: whether a local replica has recorded that it archived data there.
+    refuted: whether a local replica has found that the log in that archive differs from its own.
+    knows_other_history: whether a local replica has found such a difference in any archive.
     directories: the data directory id of each node that this node knows.
     """
 

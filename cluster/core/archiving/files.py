@@ -48,7 +48,8 @@ class _Shipment:
 
     parts: the chunks of the current piece that have been read.
     done: the number of chunks in earlier pieces.
-    name, named_ms: the piece or hint in flight, or None, and when it was named.
+    name, named_ms: the name of the object that is being uploaded, or None, and when that name was chosen. The object is a piece
+    of the file or a retention hint.
     in_doubt: whether to check first if the store already has the file.
     asked: whether that check is in flight.
     withdrawn: whether replicas may have cleared the file's `archived` flag.
@@ -72,10 +73,10 @@ class _Shipment:
 
 
 class FileShipper:
-    """The uploader of the large files that the shards led here reference. It ships one at a time, under a rate limit.
+    """The uploader of the large files of the shards that this node leads. It uploads one file at a time, under a rate limit.
 
     bytes_per_second: the rate limit.
-    kept_ms: see `ArchiveConfig`.
+    kept_ms: the retention period of the archive.
     checked: called when all unverified files of a shard have been found in the archive or uploaded.
     """
 

@@ -34,7 +34,7 @@ class HistoryShipper:
     """The uploader that archives a document's old commands before history retention deletes them.
 
     keep_ms: the archive's retention period. Older commands are not uploaded.
-    on_arrived: called after each upload, so that a blocked deletion is retried.
+    on_arrived: called after each upload, so that a deletion that was waiting for the upload is retried.
     """
 
     def __init__(

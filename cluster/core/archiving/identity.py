@@ -32,11 +32,11 @@ PATIENCE_MS: Final = 180_000.0
 
 
 class ArchiveIdentity:
-    """The state machine that reads or creates the archive's id, and detects when the store's archive changes.
+    """The state machine that reads or creates the archive's id, and detects when the archive in the object store is replaced.
 
     id: the id of the archive at `address`; empty while it is unknown.
     trouble: the error of the last read; empty if it succeeded.
-    admits: see `Ownership.admits`.
+    admits: returns whether the node may write to the archive with a given id (`Ownership.admits`).
     confirmed: called after each successful read, with whether the id was unknown until then.
     """
 

@@ -19,7 +19,8 @@ class KnownHistory(NamedTuple):
 
     highest_shard: the highest shard id that the cluster has allocated.
     recovered_ms: the time of the last recovery, or 0 if there was none.
-    ids_lost_until: the day of the last recovery that may have forgotten higher ids, as recoveries before release 0.4 did.
+    ids_lost_until: the day of the last recovery, if it may have lost track of shard ids above `highest_shard`. Recoveries
+    before release 0.4 could do so.
     forks: the last recovery of each recovered shard.
     """
 

@@ -50,7 +50,7 @@ _NOTED = NEED_CODE | {_HEAL}
 class LogObject(NamedTuple):
     """A summary of a log object that this node has shipped.
 
-    healed: by shard, the last index that contains a heal.
+    healed: for each shard, the index of the last entry that contains a heal.
     began_ms: when the object was started.
     """
 
@@ -69,7 +69,7 @@ Unreadable = Callable[[ShardReplica, StorageDamaged, float], None]
 class _Held(NamedTuple):
     """A log object whose upload waits until the bundles in `codes` are archived, or until `until_ms`.
 
-    stored: see `Uploads.add`.
+    stored: called with the current time once the upload has succeeded.
     """
 
     upload: Upload
@@ -79,13 +79,13 @@ class _Held(NamedTuple):
 
 
 class LogShipper:
-    """The uploader that batches the committed entries of all shards led here into log objects.
+    """The uploader that batches the committed entries of all shards that this node leads into log objects.
 
     boot: this node's boot count.
     every_ms: the interval between two objects.
     object_bytes: the size at which an object is full.
-    stamp: see `Clocks.stamp`.
-    ship_code: see `CodeShipper.ship`.
+    stamp: returns the timestamp for a leader's next entry (`Clocks.stamp`).
+    ship_code: uploads the given bundles if necessary, and returns whether all of them are archived.
     """
 
     def __init__(

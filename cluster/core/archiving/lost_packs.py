@@ -39,7 +39,7 @@ Checked = Callable[[PackCheck | Exception, float], None]
 
 
 class LostPacks:
-    """The verifier of the packs that bases reference, which tracks the shards with a missing or corrupt pack.
+    """A verifier that checks the packs that bases reference, and tracks the shards with a missing or corrupt pack.
 
     missing: one such pack for each affected shard.
     """

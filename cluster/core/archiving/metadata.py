@@ -14,7 +14,7 @@ from cluster.shard.replica import ShardReplica
 
 
 class NeededMetadata:
-    """A tracker of the system shard's log index at which the metadata that a restore needs last changed."""
+    """Tracks the system shard's log index at which the cluster metadata last changed in a way that matters to a restore."""
 
     def __init__(self, metadata: MetadataCache) -> None:
         self._metadata = metadata

@@ -37,11 +37,11 @@ OTHER_HISTORY: Final = (
 
 
 class Ownership:
-    """The check that keeps a node from writing to an archive that holds a different history of its cluster.
+    """The check that keeps a node from writing to an archive that a diverged copy of its cluster has written.
 
-    trouble: the error of the last survey; empty if it succeeded.
+    trouble: the error of the last attempt to sample the archive (`Survey`); empty if it succeeded.
     ask_again: called with the time from which `admits` may return a different result.
-    refuted: called with a replica whose history differs from the archive's, and with the archive's id.
+    refuted: called with a replica whose log differs from the archived log, and with the archive's id.
     """
 
     def __init__(

@@ -56,7 +56,7 @@ class _Search:
     """The state of a scan of one shard for idle documents to offload.
 
     led_term: the term in which this node leads the shard.
-    cut: a checkpoint with no entry after this index is idle.
+    cut: a log index. A document counts as idle if no later entry has changed it.
     after: the cursor for reading checkpoints.
     found, rows: the checkpoints and last history rows for the next pack.
     pack: the name of the pack in flight; empty if there is none.
@@ -83,7 +83,7 @@ class _Search:
 
 
 class Packer:
-    """The scanner that finds idle documents in the shards led here and offloads them to the archive in packs.
+    """The scanner that finds idle documents in the shards that this node leads, and offloads them to the archive in packs.
 
     boot: this node's boot count.
     shares_archive: whether a peer has reported the same archive id.

@@ -24,9 +24,10 @@ commands.
 
 
 class Fingerprint(NamedTuple):
-    """The term and timestamp of a log entry, which distinguish the entries of two histories at the same index.
+    """The term and timestamp of a log entry, which distinguish the entries that two diverged logs have at the same index.
 
-    Terms alone may be equal, and payloads cannot be compared because an isolation changes the payload of an archived entry.
+    The term alone is not enough, because both logs may use the same term. Payloads cannot be compared, because isolating a
+    command changes the payload of its archived entry.
 
     at_ms: the entry's timestamp, or 0 if it has none.
     """
@@ -48,7 +49,7 @@ class Sample(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """A sample of an archive's writers and newest log entries, used to check that it holds this cluster's history.
+    """A sample of an archive's writers and newest log entries, used to check that this cluster wrote the archive.
 
     directories: the data directory id of each node that has registered in the archive.
     writers: the nodes that shipped the samples.

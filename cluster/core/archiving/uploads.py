@@ -22,7 +22,7 @@ class _Waiting(NamedTuple):
 class Uploads:
     """A queue of uploads to the object store that retries failures with exponential backoff.
 
-    outgoing: the uploads that have not been taken yet.
+    outgoing: the uploads that the I/O layer has not collected yet.
     trouble: the error of the last upload; empty if it succeeded.
     ended: why archiving has stopped; empty while it has not.
     keeps_versions: whether the store was found to keep deleted objects as old versions.

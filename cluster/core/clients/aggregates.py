@@ -37,11 +37,11 @@ Asker = tuple[int, int]
 
 
 class Question(NamedTuple):
-    """The identity of an aggregate, index or feed query. Requests with the same identity share one result.
+    """The identity of a query on an aggregate, a secondary index or a feed. Requests with the same identity share one result.
 
     name: the name of the aggregate or index.
     page: the requested page of the index, or the feed token for the aggregate.
-    who: the caller's principal if the index is personal, or empty.
+    who: the caller's principal if the index's results depend on the caller. Otherwise empty.
     """
 
     space: str
@@ -55,7 +55,7 @@ class _Round:
     """One scatter-gather execution of a query across the shards, shared by all clients that are waiting for it.
 
     missing: the number of partial results that have not been merged yet.
-    left_out: see `Part`, a shard's partial result.
+    left_out: the number of documents that are excluded from the result (see `Part`).
     """
 
     question: Question

@@ -31,7 +31,10 @@ _decode_drawn = msgspec.json.Decoder(tuple[int, int]).decode
 
 
 class Balances:
-    """A background task that renews this node's leases of steps from the prepaid balance of each space."""
+    """A background task that renews this node's leases on the spaces' prepaid balances.
+
+    A lease is a number of steps that the node may spend for one space.
+    """
 
     def __init__(self, context: CoreContext, usage: Usage, streams: Streams) -> None:
         self._usage = usage

@@ -23,7 +23,7 @@ from cluster.shard.replica import ShardReplica
 
 
 class _Stream(NamedTuple):
-    """An internal client stream and the leader task that owns it."""
+    """An internal client stream, and the background task of a shard leader that owns the stream."""
 
     number: int
     leader_task: LeaderTask

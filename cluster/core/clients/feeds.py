@@ -30,8 +30,8 @@ class Token(Struct, frozen=True, array_like=True):
     """A consumer's position in a feed, which the consumer passes back to resume.
 
     mark: identifies the aggregate and the cluster.
-    begin: the hash at which the next request starts to query shards.
-    more: whether a shard before `begin` has more changes.
+    begin: the key hash at which the next request starts its pass over the shards.
+    more: whether a shard that comes before `begin` has more changes to deliver.
     cursors: pairs of a hash range's end and its cursor. Together, the ranges cover the whole hash space.
     """
 
@@ -42,7 +42,7 @@ class Token(Struct, frozen=True, array_like=True):
 
 
 class MergedChanges:
-    """An accumulator that merges the shards' changes after a feed token into one page. It implements `runtime.Merged`.
+    """An accumulator that builds one page of a feed from the changes that the shards return. It implements `runtime.Merged`.
 
     asked: the shards to query, each with its encoded cursor.
     """

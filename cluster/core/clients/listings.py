@@ -43,13 +43,14 @@ _page_decoder = msgspec.json.Decoder(_Page)
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The decoded position of a paginated document listing.
+    """The decoded page token of a document listing.
 
     shard, start, end: the shard to list next, and its hash range according to the local shard map.
     after: the last key that was listed in that range.
-    later: the remaining parts of the token.
-    foreign: whether the token starts in the middle of this shard. Either another gateway issued it after a split, in which case
-    the leader rejects the request and reports the split, or the token is invalid.
+    later: the start hash and last listed key of each remaining range in the token.
+    foreign: whether the token's range starts in the middle of this shard. This happens if the token is invalid, or if another
+    gateway issued it after a split that this node has missed. In the latter case, the leader rejects the request and reports
+    the split.
     """
 
     shard: ShardId

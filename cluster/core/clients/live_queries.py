@@ -62,9 +62,9 @@ _encode = msgspec.json.encode
 class _Watcher:
     """One client's subscription to a live query.
 
-    state: the version of the result that the client has. It is negated if the client has something newer than that version.
+    state: the version of the result that the client has. It is negated if the client was also sent a newer, unpublished result.
     at: the position that the client has.
-    code_hash: the code whose gate admitted the client.
+    code_hash: the hash of the code whose gate admitted the client.
     welcome: whether the result includes every write that was acknowledged before the client subscribed.
     answered: whether the client has been notified that the watch is open.
     answer_by_ms: the deadline for that notification, after which the watch is rejected.
@@ -84,7 +84,7 @@ class _Watcher:
 
 @dataclass(slots=True, eq=False)
 class _Live:
-    """The state of one live query, shared by all of its viewers on this node.
+    """The state of one live query (a watch of an aggregate or index page), shared by all of its viewers on this node.
 
     first: the principal that started the query.
     arrived: unprocessed responses from shards.
@@ -94,10 +94,10 @@ class _Live:
     at: the latest position sent to any viewer.
     patch: the JSON Patch from the previous version, or empty if all viewers need the full view.
     view: the encoded full view, computed on demand.
-    late: viewers that may be behind.
+    late: viewers that may not have received the published version yet.
     ahead: whether a viewer was sent a result that is newer than the published version.
     next_ms: the earliest time at which to publish the next update.
-    pace_ms: the length of the last pause.
+    pace_ms: the length of the last pause between two updates.
     wakes_ms: when the query's timer fires.
     """
 

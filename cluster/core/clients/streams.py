@@ -70,7 +70,7 @@ class LocalStream:
 
     owner: the local component that uses the stream, or None for an external client.
     out_deltas, out_replies: the events to deliver in the current turn.
-    ended: recently ended watches, with their shards. The local replica may still respond to them until its next step.
+    ended: recently ended watches, with their shards. The local replica may still send responses for them until it next runs.
     """
 
     owner: Owner | None = None
@@ -85,9 +85,9 @@ class LocalStream:
 
 
 class LiveWatches(Protocol):
-    """The interface to live queries: watches of aggregates, which span all shards and so have no single leader.
+    """The interface to live queries, which are watches of aggregates. They span all shards and so have no single leader.
 
-    `cluster.core.clients.live_queries` implements it.
+    `cluster.core.clients.live_queries` implements this interface.
     """
 
     def owns(self, number: int, watch: int) -> bool:

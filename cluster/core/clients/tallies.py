@@ -81,7 +81,7 @@ class _Sum:
 
 
 class TallyCoalescer:
-    """A background task that coalesces local clients' increments of each tally into one message at a time."""
+    """A background task that coalesces local clients' increments into messages, with one message in flight per tally."""
 
     def __init__(self, context: CoreContext, streams: Streams) -> None:
         self._metadata = context.metadata

@@ -37,9 +37,10 @@ _NEVER = float("inf")
 class _Missed:
     """The redirect state for a shard that a client needs and whose leader has been unreachable since `since_ms`.
 
-    told: each peer's latest reply: the term, the leader, the number of nodes that the peer cannot reach, and the arrival time.
-    failures: the redirect errors for clients, each starting with a different one of the best gateways. Empty while clients
-    should wait on this node.
+    told: each peer's latest reply about this shard: the term, the leader, the number of nodes that the peer cannot reach, and
+    the arrival time.
+    failures: the redirect errors to return to clients. Each lists the best gateways, with a different one first. Empty while
+    clients should wait on this node.
     """
 
     since_ms: float

@@ -41,11 +41,11 @@ class Watch:
     node: the node that currently serves the watch, or None.
     answer_by_ms: the deadline for the first response, after which the watch fails.
     version: the version of the arguments in the last delivered delta. `operation` has the latest requested arguments.
-    asked: every node to which the watch was ever sent. Any may serve it, because a delayed request can arrive when that node
-    leads again.
-    opening: whether `node` has yet to confirm the watch. Credit is withheld until then, because it would be lost.
+    asked: every node to which the watch was ever sent. Any of them may start to serve it, because a delayed request can arrive
+    after that node has become the leader again.
+    opening: whether `node` has yet to confirm the watch. Flow-control credit is withheld until then, because it would be lost.
     opened_at: the client's position when the watch was sent to `node`.
-    requests: the number of open requests sent with the current arguments.
+    requests: the number of requests to open the watch that were sent with the current arguments.
     outdated_requests: the number sent with earlier arguments. Their rejection does not imply that the current ones are invalid.
     presented_ms: when the last presence update was forwarded.
     crowd: the watch group to which the watch belongs, if any.

@@ -39,7 +39,7 @@ class _Search:
 
 
 class BundleFetch:
-    """Fetches missing code bundles from peers, asking each peer in turn until it has them all."""
+    """Fetches missing code bundles from peers, asking one peer after another until no bundle is missing."""
 
     def __init__(self, storage: BundleStore, metadata: MetadataCache, programs: ProgramCache) -> None:
         self._storage = storage

@@ -16,7 +16,10 @@ from cluster.shard.replica import ShardReplica
 
 @dataclass(slots=True)
 class FollowerProgress:
-    """The latest digest that a follower reported for divergence detection: the sum `total` over the entries (origin, index]."""
+    """The latest digest that a follower reported for divergence detection.
+
+    `total` is the sum of the hashes of the entries in (origin, index]. See `cluster.shard.model.digest`.
+    """
 
     origin: LogIndex
     index: LogIndex
@@ -44,13 +47,13 @@ class Examination:
     The leader accepts no commands for the document in the meantime.
 
     settled: the last entry that may contain commands for the document.
-    began_ms: when the document was first examined, which is earlier than this attempt if it has been waiting for an offline
+    began_ms: when the document was first examined. This precedes the current attempt if the document had to wait for an offline
     voter.
     asked: the replicas that were queried, including the leader. Empty until the leader has applied `settled`.
     outvoted: the replicas that responded and are not in the majority, or None until the leader finds itself in the majority.
-    superseded: the document's chain before the `heal` command, if the leader proposed one. `settled` is then that command's
-    entry.
-    healing: the replicas that were sent the majority's checkpoint, each with the chain that it must confirm.
+    superseded: the document's hash chain before the `heal` command, if the leader proposed one. `settled` is then that
+    command's entry.
+    healing: the replicas that were sent the majority's checkpoint, each with the hash chain that it must confirm.
     """
 
     number: int
@@ -74,13 +77,14 @@ class Examination:
 class ShardComparison:
     """A leader's divergence detection state for one shard and term.
 
-    told: the latest sum from each follower.
-    ahead: sums for entries that the leader has not applied yet, which are checked later.
+    told: the latest digest from each follower. A digest is a sum of hashes over applied entries.
+    ahead: digests that cover entries that the leader has not applied yet. They are checked later.
     postponed: the range of entries to compare next.
     unanswered: the number of consecutive comparisons to which some replica did not respond.
     suspected: the documents that are queued for examination.
-    waiting: the documents that are held until a deciding voter returns or their epoch can be raised, each with its start time.
-    retries: for each document with an open report, the backoff after its next examination, and when that examination is due.
+    waiting: the documents whose examination is suspended, each with the time at which it began. Each waits either for an
+    offline voter that is needed to form a majority, or until its epoch can be raised.
+    retries: for each document with an unresolved divergence, when its next examination is due and the backoff that follows it.
     """
 
     term: Term

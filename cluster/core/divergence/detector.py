@@ -72,11 +72,11 @@ _NEVER = float("inf")
 
 
 class DivergenceDetector:
-    """Detects and repairs diverged replicas of the shards that this node leads, and responds to the leaders of the others.
+    """Detects and repairs diverged replicas of the shards that this node leads. For other shards, it answers their leaders.
 
     connected: the peers that can be queried.
-    stored: the reports that were persisted before the node started.
-    unexplained: the number of times that sums differed although logs and histories showed no diverged document.
+    stored: the divergence reports that were persisted before the node started.
+    unexplained: how often the replicas' digests differed although their logs and histories showed no diverged document.
     """
 
     def __init__(

@@ -18,11 +18,11 @@ from cluster.shard.replica import ShardReplica
 
 
 class EpochPlan(NamedTuple):
-    """The action that raises a diverged document's epoch before it serves again. The default is no action.
+    """The action that raises a diverged document's epoch before the document serves clients again. The default is no action.
 
     heal: the command that raises the epoch.
-    freezes: whether to freeze the document because the log version does not support that command. An operator's thaw then
-    raises the epoch.
+    freezes: whether to freeze the document instead, because the log version does not support `heal` commands. An operator's
+    thaw then raises the epoch.
     """
 
     heal: LogCommand | None = None

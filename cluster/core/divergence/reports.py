@@ -36,13 +36,13 @@ REPORTS_KEPT = 100
 
 
 class DivergenceReports:
-    """One node's store of open and settled reports about documents whose replicas have diverged.
+    """One node's store of reports about documents whose replicas have diverged. A report is open until it is resolved.
 
     peers: returns the other replicas of a shard whose nodes are connected.
     equal: for each open report, the replicas that are confirmed to have the majority's state. Only the leader tracks this.
     fresh: whether the next turn should revisit the open reports.
     unsaved: whether the reports have changed since they were persisted.
-    news: the reports that this node wrote or settled. The driver logs them and clears the list.
+    news: the reports that this node created or resolved. The node's event loop logs them and clears the list.
     """
 
     def __init__(self, node: NodeId, peers: Callable[[ShardReplica], dict[ReplicaId, NodeId]]) -> None:

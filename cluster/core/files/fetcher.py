@@ -36,7 +36,7 @@ class _Download:
 
     source: the node that was asked last.
     refused: the nodes that do not have the file or did not respond.
-    lacking: the subset that reported that they do not have it.
+    lacking: the nodes in `refused` that reported that they do not have the file.
     archived: whether a sender reported that the file is in the archive.
     asked_ms: when the last request was sent, or infinity while the next one is rate-limited.
     due_ms: when the rate-limited request may be sent, or infinity.

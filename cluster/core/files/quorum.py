@@ -23,7 +23,7 @@ KNOWN_MS: Final = 10_000.0
 
 
 class FileQuorumTracker:
-    """Replicates uploaded files to a quorum of their shard's voters before commands may reference them.
+    """Replicates each uploaded file to a quorum of its shard's voters before commands may reference the file.
 
     It implements both the leader's and the voters' side, for all local shards.
 

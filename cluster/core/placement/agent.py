@@ -31,8 +31,9 @@ LOOK_AT_CLOCK_EVERY = 16
 
 
 class PlacementAgent:
-    """A background task that reports to the placement controller, executes its orders, and hosts it on the system shard's
-    leader.
+    """A background task that reports to the placement controller and executes its orders.
+
+    On the node that leads the system shard, it also runs the controller.
 
     leader: returns a shard's leader, as far as this node knows.
     rules: the placement rules, or None for manual placement, in which case the agent sends nothing and ignores orders.

@@ -39,7 +39,7 @@ class _Reporter:
 
     version: the version of the latest report.
     led: the shards that the node leads.
-    unheard: the nodes that it cannot reach, each with the time since when.
+    unheard: the nodes that it cannot reach, each with the time at which it lost contact.
     """
 
     version: int = 0

@@ -67,7 +67,7 @@ REPORTED_CHANGE = 1 / 8
 class LoadMeter:
     """Measures the size and CPU load of the shards that this node leads.
 
-    changed: called when a shard's reported weight changes.
+    changed: called when the size or load to report for a shard changes.
     """
 
     def __init__(self, router: Router, rules: PlacementRules, changed: Callable[[ShardId], None]) -> None:
@@ -188,7 +188,7 @@ class _Busy:
     """The load measurements of a shard whose CPU usage is high enough to consider a split.
 
     ran_ms: the time spent in apply since `since_ms`.
-    lowest: the lowest fraction of a core that the shard used in any window.
+    lowest: the lowest fraction of a core that the shard used in any measurement interval.
     sampled: the number of sampled commands per document.
     """
 

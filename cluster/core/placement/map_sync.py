@@ -22,7 +22,7 @@ from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Placement, Split
 
 
 class MapSync:
-    """Proposes shard map updates to the system shard when a locally led shard's configuration has changed.
+    """Proposes a shard map update to the system shard when the members of a shard that this node leads have changed.
 
     streams: carries the proposals.
     """

@@ -28,7 +28,7 @@ NOTHING_SENT = (0, float("-inf"))
 
 
 class PlacementReporter:
-    """Sends incremental reports on this node's led shards and unreachable peers to the placement controller.
+    """Sends the placement controller incremental reports on the shards that this node leads and the peers that it cannot reach.
 
     leader: returns a shard's leader, as far as this node knows.
     send: sends a report to the controller's node, which may be this one.

@@ -35,10 +35,10 @@ ASK_AGAIN_MS = 500.0
 class Inquiry:
     """One replica's poll of its peers about an interrupted command, with the replies so far.
 
-    term: the term in which it polled as the leader, or 0 if it is not the leader.
+    term: the term in which the replica polled as the leader, or 0 if it is not the leader.
     since_ms, asked_ms: the times of the first and the last query.
     final_at: see `AbortReply`.
-    forced: the reason given by an operator who accepts the loss of acknowledged commands.
+    forced: the operator's reason, if an operator forced the abort and accepts the loss of acknowledged commands.
     """
 
     parked: Parked

@@ -60,7 +60,7 @@ class BasePoint:
 class _Staged:
     """The log entries that are buffered in memory until a replica's incoming base is installed.
 
-    lines: the timelines that begin within these entries, by fork index.
+    lines: the number of each timeline that begins within these entries, keyed by its first index.
     """
 
     replica: ShardReplica

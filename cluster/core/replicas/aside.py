@@ -32,9 +32,9 @@ CopyShard = Callable[[ShardId, ShardId], Iterator[Batch]]
 
 
 class ReservesAside:
-    """A background task that moves a node's reserves to a separate key space and back.
+    """A background task that moves the data of a node's reserve replicas to separate storage keys and back.
 
-    It must run first in each turn, because its reads see only data that has been written.
+    It must run first in each turn, because its reads do not see the writes that are still in the turn's batch.
     """
 
     def __init__(

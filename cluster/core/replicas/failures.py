@@ -21,7 +21,7 @@ from cluster.storage.engine import Batch
 
 
 class ReplicaFailures:
-    """The fault boundary around a node's replicas. It stops those that raise an exception, and reports every halt.
+    """The fault boundary around a node's replicas. It stops any replica that raises an exception, and reports every halt.
 
     forget: makes the node's other components drop their state for a replica, including its unsent messages.
     """

@@ -26,11 +26,11 @@ from cluster.shardmap.map import Shard
 
 
 class HeldReplicas:
-    """The registry of one node's replicas, which records, stops and erases them.
+    """The registry that records, stops and erases one node's replicas.
 
     records: the durable record of each shard of which this node has, or once had, a replica.
-    aside: the reserves that are set aside for new replicas, managed by `ReservesAside`.
-    open: opens the replica that a record describes from disk.
+    aside: the reserves whose data was moved aside to make room for a new replica of the same shard (see `ReservesAside`).
+    open: opens a replica from disk, given its record.
     """
 
     def __init__(

@@ -54,7 +54,7 @@ NO_MEMBERS = Configuration(())
 
 
 class ReplicaLifecycle:
-    """The component that creates and removes one node's replicas, and invites new replicas on other nodes."""
+    """The component that creates and removes one node's replicas, and asks other nodes to create theirs."""
 
     def __init__(
         self,

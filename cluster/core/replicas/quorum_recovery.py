@@ -57,9 +57,11 @@ NOBODY = ReplicaId(0)
 
 
 class QuorumRecovery:
-    """The component that executes one node's steps of a quorum recovery: reporting replicas, fencing nodes and forcing a voter.
+    """The component that executes one node's part of a recovery from quorum loss.
 
-    agreed: see `Survey`.
+    It reports the node's replicas, fences the lost nodes, and forces a surviving replica to become its shard's only voter.
+
+    agreed: for each shard, the last plan that this node has accepted since it last fenced a node.
     """
 
     def __init__(

@@ -47,7 +47,7 @@ ReadRecord = Callable[[DocumentId], bytes | None]
 
 
 class Survivors:
-    """The inventory of one node's replicas and reserves, which a quorum recovery uses to choose and verify its sources."""
+    """The inventory of one node's replicas and reserves, with which a quorum recovery chooses and verifies what to keep."""
 
     def __init__(
         self,

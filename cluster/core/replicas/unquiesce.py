@@ -45,8 +45,8 @@ class _NodeNews:
 class Unquiescer:
     """A background task that wakes quiescent Raft groups at a limited rate, giving priority to groups that clients use.
 
-    Each group is queued with the nodes that restarted. Followers there have lost their volatile state, so the leader must probe
-    them again.
+    Each group is queued together with the nodes that have restarted. Followers on those nodes have lost their volatile state,
+    so the leader must probe them again.
     """
 
     def __init__(self, context: CoreContext) -> None:

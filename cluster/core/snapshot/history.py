@@ -32,7 +32,7 @@ IN_VAIN_PATIENCES = 32
 
 @dataclass(slots=True)
 class _Search:
-    """The state of one replica's search for its missing history. Each round asks every peer once.
+    """The state of one replica's search for the document history that it is missing. Each round asks every peer once.
 
     peer: the peer with the outstanding request, or None.
     refused: the peers that could not supply the history in this round.

@@ -58,7 +58,8 @@ class SnapshotEnd(Struct, frozen=True, array_like=True):
 
     meta: the snapshot's log position.
     now_ms: the shard's time at that position.
-    doubted: whether some checkpoints may have diverged, in which case the receiver's copy does not count as a vote for them.
+    doubted: whether some checkpoints may have diverged. If so, the receiver's copies of them do not count toward a majority
+    when replicas are compared.
     start, end: the shard's hash range when the last checkpoint was read. Documents outside it may be missing from the snapshot,
     even if the receiver finds commands for them in the log.
     """
@@ -96,8 +97,8 @@ class _Outgoing:
     pull: that request, until it is answered.
     after: the key after which the requested chunk starts.
     doubted: whether a document was suspected of divergence when the transfer began.
-    offered: whether the offer has been sent. Before that, the sender checkpoints all documents with unsaved changes up to
-    `point`.
+    offered: whether the snapshot has been offered to the receiver. Before the offer, the sender checkpoints all documents with
+    unsaved changes up to `point`.
     """
 
     replica: ShardReplica

@@ -105,7 +105,7 @@ class EpochsRead:
 class AdminContext:
     """The dependencies of the AdminService handlers on their node.
 
-    code: runs work that may have to compile code first.
+    code: runs a function that may first have to wait for a bundle to be compiled.
     nodes: returns the status of every known node.
     explain_node: returns the evidence for gossip's view of a node.
     ask: sends an operation to the leader of its document's shard.
@@ -127,7 +127,7 @@ class AdminContext:
     read_archive: calls a function with the archive in a thread; None without an archive.
     monotonic_ms, wall_ms: the node's clocks.
     histories: a cache for paginated reads of histories.
-    freezing: held while the list of frozen shards is updated.
+    freezing: a lock that is held while the list of shards excluded from automatic placement is updated.
     """
 
     cluster_id: str

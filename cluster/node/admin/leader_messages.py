@@ -65,7 +65,7 @@ class TransferLeaderResponse(Struct, frozen=True):
 
 
 class FindPendingRequest(Struct, frozen=True, omit_defaults=True):
-    """A query for which of `handlers` are the target of a pending alarm or ask in any document of `space`.
+    """A query that asks which of `handlers` are the target of a pending alarm or ask in some document of `space`.
 
     end: the end of the shard's hash range in the caller's shard map.
     """
@@ -83,7 +83,7 @@ class FindPendingResponse(Struct, frozen=True):
 
 
 class FindHeldRequest(Struct, frozen=True):
-    """A query for which of `fields` hold a value in any document of `space`.
+    """A query that asks which of `fields` hold a value in at least one document of `space`.
 
     keys, prefix, percent: the deployment's rollout plan.
     end: the end of the shard's hash range in the caller's shard map.

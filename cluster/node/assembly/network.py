@@ -63,7 +63,10 @@ class SavedPeers:
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """The components that connect a node core to its peers. own_access: the key and client address that this node registers."""
+    """The components that connect a node core to its peers.
+
+    own_access: the key and client address that this node registers.
+    """
 
     transport: TcpPeerTransport
     delayed_links: DelayedLinks

@@ -85,7 +85,7 @@ PeerAddresses = list[tuple[str, int]]
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """The credentials that a node of a secure cluster presents when it introduces itself to a peer.
+    """The credentials that a node of a secure cluster presents to a peer when it asks to join or to update its address.
 
     key: the fingerprint of the node's key, in hexadecimal.
     invitation: the invitation's secret, in hexadecimal; empty if the node has the cluster's secrets.
@@ -339,10 +339,10 @@ async def _with_metadata(config: NodeConfig, path: Path, opened: Bootstrap) -> B
 
 @dataclass(frozen=True, slots=True)
 class JoinAnswer:
-    """A cluster member's response to a node's introduction.
+    """A cluster member's response to a node's request to join or to update its address.
 
     encoded: the cluster metadata as received.
-    secrets: the cluster secrets, if the introducing node needs them.
+    secrets: the cluster secrets, if the requesting node needs them.
     """
 
     cluster_id: bytes

@@ -58,8 +58,8 @@ def is_full(load: Load) -> bool:
 class GossipLiveness:
     """The placement controller's view of each node's liveness according to gossip, and of when it last changed.
 
-    Transitions to and from DEAD come from the published view, which dampens flapping. Gossip alone never moves a replica:
-    before one is rebuilt, its shard's leader must also have lost contact with the node.
+    Transitions to and from DEAD come from gossip's published membership, in which flapping is damped. Gossip alone never moves
+    a replica: a replica is rebuilt only if its shard's leader has also lost contact with the replica's node.
 
     clock: the node core's clock, in milliseconds.
     """
@@ -89,7 +89,7 @@ class NodeGossip:
 
     load: returns this node's load, except for CPU usage, which this class measures.
     map_version: returns the shard map's version. It is called on every heartbeat, so it must be cheap.
-    heard_ago_ms: returns the time since the last message from a node on the data path, or infinity.
+    heard_ago_ms: returns the time since the last message from a node on the Raft connections, or infinity.
     seal: the gossip cipher, or None in a plain cluster.
     """
 

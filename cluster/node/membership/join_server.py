@@ -105,7 +105,7 @@ def required_version(metadata: ClusterMetadata) -> int:
 
 
 class JoinServer:
-    """The server that handles introductions from joining and restarting nodes, and registers them with the cluster.
+    """The server that handles the registration requests (introductions) of joining and restarting nodes.
 
     clock_ms: returns the time in Unix milliseconds.
     on_new_address: called when a registered node has a new address, before that change is committed. A commit needs a leader,

@@ -86,9 +86,9 @@ class MembershipGossip(Protocol):
 class Membership:
     """The membership manager of one node, which connects it to the other members and keeps its registration current.
 
-    initial_nodes: serve as the registry until it exists.
+    initial_nodes: the nodes to use until the cluster metadata has a node registry.
     store: the ID of this node's data directory.
-    introduce: introduces this node to another one.
+    introduce: sends this node's registration request to another node.
     save_nodes: persists the registry for the next start.
     on_removed: called for each node that is removed from the cluster.
     fail: stops this node with a fatal error.

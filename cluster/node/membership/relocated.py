@@ -20,8 +20,8 @@ class _Told:
     """A node's reported address, and the state of the attempts to connect to it.
 
     registered: the address in the registry when the node reported `new`.
-    dialled: whichever of the two is being tried.
-    failed: whether the node was unreachable there at the last check.
+    dialled: the address that is being tried, either `registered` or `new`.
+    failed: whether the node was unreachable at `dialled` in the last check.
     """
 
     registered: PeerAddress

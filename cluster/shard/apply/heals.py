@@ -34,7 +34,7 @@ HEALER: Final = str(Principal("heal", "moot"))
 
 
 class HealOrder(Struct, frozen=True, forbid_unknown_fields=True):
-    """The payload of a command that raises a document's epoch after a diverged replica was outvoted.
+    """The payload of a command that raises a document's epoch after a minority of its replicas has diverged.
 
     epoch: the new epoch.
     chain: a prefix of the majority's hash chain, in hexadecimal.

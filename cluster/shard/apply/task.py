@@ -19,16 +19,18 @@ class Task(Struct):
 
     seeds, digests: the random seed and the payload digest for session deduplication, one per command.
     origins: the waiting clients, one per command, or None if no client is waiting.
-    isolates: whether any command of the entry is isolated.
+    isolates: whether any command of the entry is isolated, either by the shard's log or by the system document.
     isolated: the commands that the shard's log isolates, by offset.
     parks: whether an interrupted command parks its document.
-    undecided: the commands whose abort is undecided, by offset. They park their documents without running.
+    undecided: the commands, by offset, for which it is not yet decided whether they are aborted. They do not run, and their
+    documents are parked.
     replies: the responses to the clients, by offset.
     rows: the executed commands, grouped by document and then by epoch.
     due: the documents whose checkpoints must be written.
     overruled: the documents whose history may have rows from an earlier run of an isolated command, each with the position
     after which those rows start.
-    refused_here: whether a document that is frozen or outvoted on this replica rejected a command that other replicas may run.
+    refused_here: whether this replica rejected a command that other replicas may run, because its copy of the document is
+    frozen or differs from the majority's.
     offset: the offset of the command that is running or ran last.
     """
 

@@ -10,8 +10,8 @@ from cluster.ids import ShardId
 class Hold(Struct, frozen=True, array_like=True):
     """A node's promise to retain an uploaded file that no document references yet.
 
-    The promise lasts until the node has applied an entry that is later than `until_ms`, by which time it knows whether a
-    document references the file.
+    The promise lasts until the node has applied an entry whose timestamp is later than `until_ms`. By then, the node knows
+    whether a document references the file.
 
     upload: a secret token that the client received, and sends along with the file's name.
     who: the principal that uploaded the file.
@@ -96,7 +96,7 @@ class FileArchived(Struct, frozen=True, array_like=True, tag=67):
 class HoldOverdue(Struct, frozen=True, array_like=True, tag=68):
     """A follower's notice to its leader that a promise to retain an upload is past its deadline.
 
-    The promise ends only when an entry that is later than `until_ms` is applied.
+    The promise ends only when the follower applies an entry whose timestamp is later than `until_ms`.
     """
 
     shard: ShardId

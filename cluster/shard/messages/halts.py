@@ -11,13 +11,14 @@ from cluster.shard.model.entries import Abort
 
 
 class Progress(enum.IntEnum):
-    """A replica's status with respect to a command that has halted or parked elsewhere. The numbers are part of the peer
-    protocol.
+    """A replica's status with respect to a command that has halted another replica or parked a document there.
+
+    The numbers are part of the peer protocol.
 
     NOT_APPLIED: it has never applied the command's entry.
     PROMISED: it has not applied the entry, and has durably promised not to run the command.
     APPLIED: it has applied the entry, and can lead and rebuild the halted replicas.
-    UNUSABLE: it has or may have applied the entry, but cannot rebuild them.
+    UNUSABLE: it has or may have applied the entry, but cannot rebuild the halted replicas.
     """
 
     NOT_APPLIED = 0
@@ -55,9 +56,9 @@ class HaltReply(Struct, frozen=True, array_like=True, tag=81):
 
 
 class AbortQuery(Struct, frozen=True, array_like=True, tag=82):
-    """A query whether another replica has applied an interrupted command, from a replica that has parked its document.
+    """A query that asks whether the receiver has applied an interrupted command. The sender has parked the command's document.
 
-    command: the query itself. The leader sets its `wants_promise`.
+    command: the query itself. If the sender is the leader, it sets `wants_promise`.
     cause: why the command was interrupted.
     """
 
@@ -68,8 +69,9 @@ class AbortQuery(Struct, frozen=True, array_like=True, tag=82):
 class AbortReply(Struct, frozen=True, array_like=True, tag=83):
     """The response to an `AbortQuery`, which reports whether the sender has applied the interrupted command.
 
-    term: the sender's term. A leader counts only promises from its own term.
-    final_at: the sender's commit index, if it is the leader and has applied the command's entry. No abort follows that index.
+    term: the sender's term. A leader counts a promise not to run the command only if it was made in the leader's own term.
+    final_at: the sender's commit index, if it is the leader and has applied the command's entry. No later entry aborts the
+    command.
     """
 
     command: HaltReply

@@ -18,7 +18,8 @@ class Weight(Struct, frozen=True, array_like=True, gc=False):
     end: the end of the shard's hash range at the time of measurement. If the shard has since split, the values are stale.
     documents, bytes: lower bounds from the last count.
     at: the key hash that splits the bytes in half.
-    load_permille: the fraction of a core that apply has used continuously for `PlacementRules.split_load_after_ms`.
+    load_permille: the thousandths of a CPU core that applying the log has used continuously for
+    `PlacementRules.split_load_after_ms`.
     load_at: the key hash that splits the load in half, or 0 if the document `hottest` causes most of the load.
     """
 

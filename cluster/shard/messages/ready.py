@@ -52,7 +52,7 @@ class RaftItem(Struct, frozen=True, array_like=True, tag=1):
 
 
 class LogShortItem(Struct, frozen=True, array_like=True, tag=12):
-    """A leader's notice to a follower that its log is missing an entry that it acknowledged in this term.
+    """A leader's notice that a follower's log is missing an entry that the follower acknowledged in this term.
 
     entry_term: the term of the acknowledged entry, or 0 if it is unknown.
     """
@@ -76,7 +76,7 @@ class AbsentItem(Struct, frozen=True, array_like=True, tag=13):
 
 
 class InviteItem(Struct, frozen=True, array_like=True, tag=14):
-    """A leader's request that a node create the replica that the committed configuration assigns to it.
+    """A leader's request that a node create the replica that the committed configuration assigns to that node.
 
     shard: the shard's description, without its list of replicas.
     term: the leader's term.
@@ -88,8 +88,9 @@ class InviteItem(Struct, frozen=True, array_like=True, tag=14):
 
 
 class RemovedItem(Struct, frozen=True, array_like=True, tag=15):
-    """A notice to a node that its replica was removed from the shard. A committed configuration proves this, so it never
-    expires.
+    """A notice to a node that its replica was removed from the shard.
+
+    A committed configuration proves the removal, so the notice is valid however late it arrives.
 
     index: the log index of that configuration.
     term: the sender's term. The leader that removed the replica had this term or an earlier one.
@@ -104,8 +105,9 @@ class RemovedItem(Struct, frozen=True, array_like=True, tag=15):
 
 
 class InquiryItem(Struct, frozen=True, array_like=True, tag=16):
-    """A query from a replica that is not in the shard map, asking whether it was removed. If so, the response is a
-    `RemovedItem`.
+    """A query from a replica that is not in the shard map, asking whether it was removed from its shard.
+
+    If it was, the response is a `RemovedItem`.
     """
 
     shard: ShardId
@@ -113,7 +115,7 @@ class InquiryItem(Struct, frozen=True, array_like=True, tag=16):
 
 
 class LossItem(Struct, frozen=True, array_like=True, tag=22):
-    """A node's report of the replicas that it has lost, which it repeats until they are replaced.
+    """A node's report of the replicas that it has lost. The node repeats the report until they are replaced.
 
     lost: the shard and replica ID of each.
     blank: whether the whole store was lost, so that the node does not know which other replicas it had.
@@ -278,8 +280,8 @@ class SnapshotOpening(Struct, frozen=True, array_like=True, tag=9):
 class SnapshotPull(Struct, frozen=True, array_like=True, tag=10):
     """A receiver's request for the next chunk of a snapshot.
 
-    point: the receiver will replay the log after this index, so the sender must retain it. It is at most the point in the
-    offer.
+    point: the receiver will replay the log after this index, so the sender must retain those entries. It is at most
+    `SnapshotOpening.point`.
     after: the receiver has durably stored all checkpoints up to this name.
     """
 
@@ -298,7 +300,7 @@ class SnapshotChunk(Struct, frozen=True, array_like=True, tag=19):
     records: pairs of stored name and encoded checkpoint.
     end: in the last chunk, an encoded `SnapshotEnd`, upon which the receiver switches to the snapshot. Otherwise empty.
     interval_end: the end of the hash range of the sender's shard. Documents beyond it are omitted. 0 from releases before 0.3.
-    doubted: as in `SnapshotEnd`, which is the only place where those releases send it.
+    doubted: whether some checkpoints may have diverged. Releases before 0.3 send this flag only in `SnapshotEnd`.
     """
 
     shard: ShardId
@@ -328,7 +330,10 @@ class SnapshotClose(Struct, frozen=True, array_like=True, tag=20):
 
 
 class HistoryPull(Struct, frozen=True, array_like=True, tag=18):
-    """A replica's request for the history of the entries in (first, last], starting after the row name `after`."""
+    """A replica's request for the document history rows from the log entries in (first, last].
+
+    The response starts after the row whose stored name is `after`.
+    """
 
     shard: ShardId
     sender: ReplicaId
@@ -347,8 +352,9 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
     refused: whether the sender is missing this history too, so that the receiver must ask another replica.
     last: copied from the request. 0 from release 0.1.0.
     end: the end of the hash range of the sender's shard. 0 from release 0.1.0.
-    later: whether the sender will have rows to send later. With `refused`, it is still receiving or handing over the history of
-    a split. Without `refused`, the chunk is only an interim response while the request waits for the sender's rate limit.
+    later: whether the sender will have rows to send later. If `refused` is also set, the sender is still receiving or handing
+    over history after a split. Otherwise the chunk is only an interim response while the request waits for the sender's rate
+    limit.
     """
 
     shard: ShardId

@@ -38,7 +38,7 @@ _EXCHANGES: Final = frozenset((CommandKind.DELIVER, CommandKind.SENT, CommandKin
 
 
 class _EntryCauses(Struct, array_like=True, frozen=True):
-    """A log entry with only its causal dependencies decoded. They are unset if a leader on release 0.3 or earlier wrote it."""
+    """A log entry with only its causal dependencies decoded. They are unset in entries from release 0.3 or earlier."""
 
     semantics: int
     now_ms: int

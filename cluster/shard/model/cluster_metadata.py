@@ -34,8 +34,8 @@ class HeldAlarms(Struct, frozen=True, array_like=True):
     """The hold that a restored cluster places on overdue alarms, which may already have fired before the restore.
 
     until_ms: alarms that are due before this Unix time, in milliseconds, are held.
-    per_second: the cluster-wide rate at which they fire. It is 0 until an operator releases them, and until then no asks are
-    dispatched either.
+    per_second: the cluster-wide rate at which the held alarms fire. It is 0 until an operator releases them. While it is 0, no
+    asks are dispatched either.
     """
 
     until_ms: int = 0

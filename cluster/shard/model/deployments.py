@@ -52,8 +52,8 @@ class Deployment(Struct, frozen=True, array_like=True):
     """One deployed version of a space's code, with its rollout plan.
 
     withdrawn: whether it was rolled back, so that documents skip it.
-    returns: for a rollback, whether documents with the withdrawn code move to this deployment. If that would require an upgrade
-    hook, they wait for a later deployment instead.
+    returns: for a rollback, whether documents that run the withdrawn code are moved back to this deployment. A document that
+    would need an upgrade hook for that waits for a later deployment instead.
     """
 
     code_hash: bytes
@@ -69,7 +69,8 @@ class Space(Struct, frozen=True, array_like=True):
     """A space and the history of its code deployments.
 
     code_hash: the code of the latest deployment.
-    deployments: incremented by each deployment, rollback and retry. A failed upgrade is retried once it has increased.
+    deployments: incremented by each deployment, rollback and retry. A failed upgrade is retried once this counter has
+    increased.
     timeline: the deployments, oldest first.
     """
 

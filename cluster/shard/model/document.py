@@ -59,11 +59,13 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     alive: False for the tombstone of a deleted document, which keeps its sessions.
     frozen: the reason why the document rejects commands, or empty if it is not frozen.
     upgraded_index: the position of the latest upgrade in this epoch, or 0 if there was none.
-    upgrade_failed: the number of the deployment whose upgrade failed, or 0. The document keeps its code until a newer one.
+    upgrade_failed: the number of the deployment whose upgrade failed, or 0. The document keeps its code until the next
+    deployment.
     heard, forgets: the deduplication table for messages from other documents (`cluster.shard.model.deduplication`).
     parting: the outgoing messages that were still in flight when the document was deleted.
     shown: the document's exports to aggregates. Omitted if there are none.
-    pack: the archive object that holds the rest of a cold document. Set only in stubs, which have no state or sessions.
+    pack: the archive object that holds the rest of a cold document. Set only in the stub that such a document leaves on disk,
+    which has no state or sessions.
     last_row: where the last history row starts, if the pack holds that row too (`cluster.shard.persistence.last_rows`).
     healed: the first and last epoch of the latest run of epochs that are separated only by heals (`cluster.shard.apply.heals`).
     Omitted if the document was never healed.
@@ -152,8 +154,9 @@ class Ran(Struct):
     """The commands that one document executed in one entry and epoch, in order, with their outcomes.
 
     first_index, first_seed: the position and seed of the first command.
-    endings: the result codes, responses and writes of the outcomes. Empty until the chain is extended.
-    before, after: prefixes of the chain before and after these commands. Empty until the chain is extended.
+    endings: the result codes, responses and writes of the outcomes. Empty until the commands are added to the document's hash
+    chain.
+    before, after: prefixes of the hash chain before and after these commands. Empty for as long as `endings` is.
     """
 
     epoch: int
@@ -185,10 +188,10 @@ class LiveDocument:
     weighed_bytes: the size that the cache has accounted for.
     epoch_floor: if the document is created, its epoch must be higher than this.
     shown: the exports to aggregates as of the last checkpoint or evaluation, or None if the document did not exist.
-    rested: whether the history may depend on the stored checkpoint as its starting state
+    rested: whether replaying the truncated history may need the stored checkpoint as its starting state
     (`cluster.shard.persistence.old_history`).
     code_revision: the `Compilations.revision` at which the document was found to have the right code.
-    events: the events that the latest commands emitted, until viewers are served.
+    events: the events that the latest commands emitted and that have not been sent to viewers yet.
     watchers: the document's viewers, while it has any.
     ring: recent changes as (resulting index, changes, bytes), for lagging viewers.
     ring_bytes: the total size of those changes.

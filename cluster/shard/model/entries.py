@@ -36,10 +36,11 @@ class Rules(NamedTuple):
     many_sessions: documents retain more sessions.
     shelves: leaders may offload cold documents.
     erases: leaders may log erasures.
-    stays_deleted: creation on first use is rejected after a deletion.
-    ends_chain: after an erasure or thaw, the new chain includes nothing from earlier epochs in the same entry.
-    marks_spelling: a response is stored without a payload digest if its command was validated against code other than the
-    document's.
+    stays_deleted: a deleted document is not created again automatically on its next use.
+    ends_chain: after an erasure or thaw, the document's new hash chain excludes the commands of earlier epochs, even if they
+    are in the same entry.
+    marks_spelling: if a command was validated against code other than the code that the document runs, its response is stored
+    without a payload digest.
     erases_frozen: an erasure runs even on a replica that has frozen the document.
     isolates: leaders may log the isolation or abort of a command.
     heals: leaders may log heals.
@@ -225,8 +226,8 @@ class Isolation(Struct, array_like=True, frozen=True):
 class IsolatingEntry(Entry, array_like=True, frozen=True):
     """A log entry that isolates commands (`cluster.shard.isolations`).
 
-    A leader logs it after the isolated command, without commands of its own. In the archive, the isolated command's entry
-    carries the isolation too.
+    A leader appends this entry after the one with the isolated command. It contains no commands of its own. In the archive, the
+    isolated command's entry carries the isolation too.
     """
 
     isolations: tuple[Isolation, ...] = ()
@@ -258,8 +259,8 @@ class HistoryRow(Struct, array_like=True, frozen=True):
     offsets: each command's offset in the entry, from which its seed is derived.
     codes, answers: each command's result code and response.
     writes: the CRC-32 of each command's tracked writes.
-    before, after: the first CHAIN_MARK_BYTES of the document's chain before and after the row. `command_marks` uses them to
-    find the first command after which two replicas differ.
+    before, after: the first CHAIN_MARK_BYTES of the document's hash chain before and after the row. `command_marks` uses them
+    to find the first command after which two replicas differ.
     limits: see `Entry`.
     """
 
@@ -277,11 +278,12 @@ class HistoryRow(Struct, array_like=True, frozen=True):
 
 
 class FirstRow(HistoryRow, array_like=True, frozen=True):
-    """The first row of a document's history, with the checkpoints needed to truncate it
-    (`cluster.shard.persistence.old_history`).
+    """The first row of a document's history, with the checkpoints that are needed to truncate that history.
+
+    See `cluster.shard.persistence.old_history`.
 
     record: the checkpoint after this row's commands, from which the later rows are replayed. It is None if no earlier rows were
-    deleted, and empty if there are no later rows, because the stored checkpoint then serves.
+    deleted, and empty if there are no later rows, because it then equals the document's stored checkpoint.
     later: the checkpoint after a later row that will eventually become the first. Empty until that row is chosen.
     """
 

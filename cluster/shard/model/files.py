@@ -43,12 +43,12 @@ class Files:
     """One node's bookkeeping for large files: which it has promised to retain, which it is missing, and which it may delete.
 
     generation: the node's boot generation.
-    hold_ms: how long a document can take to reference an upload.
+    hold_ms: how long a node promises to retain an upload that no document references yet.
     no_room: why the disk accepts no files now, or empty if it has space.
 
     Uploads:
 
-    holds: this node's promises, by upload.
+    holds: this node's promises to retain uploads, by upload.
     holders: the nodes that have confirmed each upload.
     unnamed: the bytes that each principal has uploaded and that no document references yet.
     wanted: the uploads for which a local leader needs to know whether a majority stores them.
@@ -61,14 +61,15 @@ class Files:
     gone: the files that no node had when this node asked.
     unread: the shards whose documents must still be scanned for missing files.
     damaged: the files that a reader found to be corrupt, and that have yet to be deleted.
-    size_lost: whether a file was deleted whose size is known only to the documents that reference it.
+    size_lost: whether this node deleted a file without knowing its size, which only the documents that reference it record.
 
     Garbage collection:
 
     doubtful: the files that may no longer be referenced.
     judged: the file whose references are being checked. It is cleared as soon as a reference is found.
     replica_left: whether a replica has left this node, possibly taking the last references to some files with it.
-    left_over: the files that were unreferenced while replicas kept leaving, each with the time when that was first seen.
+    left_over: the files that appear unreferenced, but whose deletion was postponed because replicas kept leaving this node.
+    Each has the time at which it first appeared unreferenced.
 
     Archive:
 

@@ -33,9 +33,9 @@ class Parked:
 
     command, cause: the command that was interrupted on this or another replica, and the reason.
     next_index: the first entry that has not been applied to the document.
-    waits: whether the document must stop before the command until the command's fate is decided.
+    waits: whether the document must stop before the command until the leader decides whether to abort it.
     retried: whether this replica has been allowed to run the command a second time.
-    live, applier: the document and the applier that it catches up with.
+    live, applier: the document's in-memory state, and the applier that runs the entries that the document has missed.
     """
 
     id: DocumentId

@@ -27,7 +27,7 @@ class ProgramCache:
     """An LRU cache that compiles bundles on demand, and records which bundles the node must fetch from its peers.
 
     builtin: programs that have no bundle and are never evicted.
-    named: the stored value of `self.named`.
+    named: the hashes of the code that is referenced by checkpoints and history received from peers, as last persisted.
     """
 
     def __init__(self, bundles: Bundles, loader: Loader, builtin: dict[bytes, Program], named: Iterable[bytes] = ()) -> None:

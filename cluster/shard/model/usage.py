@@ -69,8 +69,8 @@ class Lease:
     paid, daily, limited: copied from the cluster metadata.
     used, granted: the totals since the process started.
     last: the size of the last grant.
-    asked: whether a request to the space's account is in flight.
-    empty_at: the value of `paid` when the account reported that it was exhausted, or -1 if it is not.
+    asked: whether a request for another grant is in flight to the space's account.
+    empty_at: the value of `paid` when the account reported that the balance was exhausted, or -1 if it is not exhausted.
     """
 
     __slots__ = ("asked", "daily", "empty_at", "granted", "last", "limited", "paid", "used")

@@ -51,7 +51,7 @@ class ShardMetadata(Struct, frozen=True, array_like=True):
 
 
 class Partial(Struct, frozen=True, array_like=True):
-    """The stored progress of a snapshot that is being received into a new generation of keys.
+    """The stored progress of an incoming snapshot, which is written alongside the replica's current checkpoints.
 
     point: every checkpoint includes all entries up to this index, and replay starts after it.
     through: no checkpoint includes a later entry than this.
@@ -70,7 +70,9 @@ class Partial(Struct, frozen=True, array_like=True):
 
 
 class Lacking(Struct, frozen=True, array_like=True):
-    """The range of history that a replica is missing: the rows of the entries in (first, last] whose names follow `after`.
+    """The document history that a replica is missing.
+
+    It consists of the rows from the log entries in (first, last] whose stored names follow `after`.
 
     until_ms: an upper bound on the timestamps of these entries, or 0 if it is unknown.
     """
@@ -86,11 +88,12 @@ class StoredShard:
 
     partial: the progress of an unfinished snapshot, if any.
     lacking: the history that must be fetched, if any.
-    damaged: why the live generation is unusable, or empty if it is usable.
+    damaged: why the current set of checkpoints is unusable, or empty if it is usable.
     leaving: the remaining data of documents that a split has moved, if any.
     old_history: maintains the starting checkpoints of truncated histories. None if all histories are complete.
     asked_in_vain: whether repeated requests to the peers for the missing history have failed.
-    inherits_until_ms: until this time on the node's clock, the local parent shard is assumed to be handing that history over.
+    inherits_until_ms: after a split, the local replica of the parent shard is assumed to be handing over the missing history
+    until this time on the node's clock.
     """
 
     __slots__ = (

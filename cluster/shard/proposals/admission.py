@@ -88,7 +88,7 @@ class Refused(NamedTuple):
 
 
 class _Queue:
-    """The base class for a queue of commands that is scheduled by its recent usage.
+    """The base class for a queue of commands whose priority depends on how much CPU time its commands have recently used.
 
     level_ms: the usage level of the `Account`, plus the work that was dequeued but is not yet charged.
     """
@@ -105,7 +105,7 @@ Q = TypeVar("Q", bound=_Queue)
 
 
 class _Order(Generic[Q]):
-    """A priority queue of named command queues, ordered by usage level.
+    """A priority queue of named command queues, ordered by their recent CPU usage (their level).
 
     Levels only rise, so only the lowest one needs to be refreshed.
     """
@@ -163,7 +163,7 @@ class _Principal(_Queue):
     """The queued commands of one principal in one space.
 
     batches: the commands, in batches that are numbered in arrival order.
-    counted: how many commands at the front were requeued, and have therefore already raised the levels.
+    counted: how many commands at the front were requeued. Their cost is already included in the recorded CPU usage.
     """
 
     __slots__ = ("batches", "counted", "space")

@@ -58,8 +58,8 @@ class _Place:
 class _Document:
     """The leases and scan cursors of one document.
 
-    pending: the serial number of the document's `Pending`, which shows whether the cursors are still valid. A reference would
-    keep an evicted document in memory.
+    pending: the serial number of the document's `Pending`, which shows whether the cursors are still valid. A reference to the
+    object itself would keep an evicted document in memory.
     """
 
     pending: int

@@ -108,13 +108,13 @@ _OF_STATE = (PermissionDenied, AskClosed)
 
 
 class Made(Struct):
-    """The result of one batching step: the new entries, and the operations that were left out of them.
+    """The result of one call to the batcher: the new log entries, and the operations that were left out of them.
 
     entries: (payload, origins, commands) for each entry, in arrival order.
     refused: operations that are invalid according to this replica's state. A newer leader might accept them, so `refusal_of`
     replies only after leadership is confirmed.
     shelved: operations that must wait for a cold document to be loaded.
-    left: operations that are deferred to the next step to keep this one short.
+    left: operations that are deferred to the next call, to keep this one short.
     """
 
     entries: list[tuple[bytes, list[Origin], list[LogCommand]]] = []

@@ -50,6 +50,8 @@ Ask = Callable[[Kind, str, str, str, bytes, Callable[[Reply, float], None]], int
 class _Crowded:
     """The garbage collection state of one document whose deduplication table is nearly full.
 
+    The leader asks the shard of each sending document whether its last message is complete, so that the sender can be evicted.
+
     missing: the number of outstanding responses.
     stay: how many of the least recently active senders cannot be evicted yet.
     concluded: the senders that can be evicted.

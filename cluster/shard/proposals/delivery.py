@@ -38,7 +38,10 @@ class Ending(NamedTuple):
 
 
 class Act(enum.Enum):
-    """An action of the delivery state machine. The module docstring describes each one."""
+    """The next action that a shard's leader takes to deliver a message from one document to another.
+
+    The module docstring describes each action.
+    """
 
     GLANCE = "glance"
     ASK = "ask"
@@ -49,9 +52,9 @@ class Act(enum.Enum):
 
 
 class DeliveryStateMachine:
-    """The state machine that delivers one sender's outbox items to one target exactly once.
+    """The state machine that delivers the messages (items) in one document's outbox to one target document exactly once.
 
-    fence: the fencing token to deliver items with, or None if it must be queried first.
+    fence: the fencing token to deliver items with, or None if the token must first be read from the target.
     ending: the result of the current item.
     """
 

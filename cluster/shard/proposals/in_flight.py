@@ -36,7 +36,8 @@ class Proposed(Struct):
 class InflightProposals:
     """A queue of a leader's proposed but unapplied entries, in log order.
 
-    It uses a list, which stays short even at capacity. An empty deque would take 600 bytes, and most shards propose nothing.
+    It uses a list instead of a deque, because an empty deque takes 600 bytes and most shards propose nothing. The list stays
+    short even under full load.
     """
 
     __slots__ = ("_commands", "_waiting", "admission", "has_split")

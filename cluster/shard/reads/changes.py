@@ -25,7 +25,7 @@ Place = tuple[int, str, bool]
 
 
 class Cursor(Struct, frozen=True, array_like=True):
-    """A feed consumer's position in the changes of one shard. After a split, it is valid for both halves.
+    """A feed consumer's position in the changes of one shard. It stays valid for both halves of a split.
 
     recoveries: the shard's lineage when the cursor was issued (`cluster.raft.lineage`). After a later recovery, new entries
     reuse the indexes of lost ones.

@@ -486,7 +486,7 @@ _UNLEASED = COMMAND_KINDS | {Kind.ARGUMENTS, Kind.UPLOAD}
 class WaitingReads:
     """A queue of reads and command rejections that wait for leadership to be confirmed.
 
-    They are confirmed in batches. Each batch has a unique number, its `context`.
+    Leadership is confirmed for a batch of them at a time. Each batch has a unique number, its `context`.
 
     A lease confirms leadership in advance. Batches under a lease are kept separately, because their replies are discarded if
     the lease expires too early. Operations that cannot be undone always wait for a round of heartbeats.

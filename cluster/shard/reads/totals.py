@@ -110,8 +110,9 @@ class _Count:
     unasked: the number of housekeeping rounds since the last query.
     standing: the live queries.
     rests_until_ms: when changed documents may next be processed for live queries.
-    withheld: for each document with different code, the aggregates that omit it.
-    declared: the aggregates of each code version encountered.
+    withheld: for each document that does not run the latest code, the aggregates that omit it because they would reveal more
+    than its own code declares.
+    declared: the aggregates that each code version declares, for the versions seen so far.
     """
 
     __slots__ = (
@@ -175,7 +176,7 @@ class Totals:
     It is created by the first aggregate query, and dropped when leadership ends.
 
     clock: returns monotonic milliseconds.
-    watched: the instances on this node that have live queries. They share one time budget.
+    watched: the `Totals` objects on this node that have live queries. They share one time budget.
     due: live queries that must be evaluated again. The replica collects them after each call.
     """
 

@@ -25,10 +25,11 @@ Sight = tuple[Hashable, bytes]
 
 @dataclass(frozen=True, slots=True)
 class WatchGroupLimits:
-    """The thresholds for forming watch groups, and their flow-control window.
+    """The thresholds for forming watch groups, which are sets of viewers that share each delta, and their flow-control limit.
 
     viewers_min: the number of viewers that must hold the same view before they are grouped.
-    joining_bytes: the credit that a viewer needs to join, because a slow viewer would soon fall behind.
+    joining_bytes: the flow-control credit that a viewer needs to join a group. A viewer with less is slow and would soon fall
+    behind.
     credit_bytes: the maximum amount of data in flight to a group.
     """
 
@@ -77,7 +78,7 @@ class WatchGroup(Viewer):
     watch: the ID of the group.
     document: the name of the watched document.
     size: the number of members.
-    sent_bytes: the total credit charged to each member since the group was created.
+    sent_bytes: the total flow-control credit that the group's deltas have consumed per member since the group was created.
     """
 
     document: tuple[str, str] = ("", "")

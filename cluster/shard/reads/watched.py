@@ -27,16 +27,19 @@ UNKNOWN: Hashable = "unknown"
 class WatchedDocument:
     """A watched document, together with its viewers, watch groups and cached views.
 
-    projections: the latest view of each visibility class whose patches cannot be derived from changes alone. Each is kept while
-    a viewer holds that view.
-    instance: the instance that determined the viewers' classes. All classes are recomputed if the document is recreated or
-    upgraded, because a viewer could otherwise see data that is meant for others.
+    A visibility class is a set of viewers that are allowed to see the same view.
+
+    projections: the latest view of each class whose patches cannot be derived from the document's changes alone. A view is kept
+    while some viewer has it.
+    instance: the in-memory document that determined the viewers' classes. All classes are recomputed if the document is
+    recreated or upgraded, because a viewer could otherwise see data that is meant for others.
     before: the instance before the latest upgrade, kept until the viewers have been served.
     incomplete_at: the last position at which a read was aborted. Viewers of one class may hold different views up to that
     position, so no patch can start there.
-    shown: the presence values, or None if the document's class has no presence field.
+    shown: the presence values, or None if the document type has no presence field.
     told: whether the document tracks, or has tracked, connections.
-    unheard: nodes with viewers that became unresponsive before the document tracked connections. They may have recovered.
+    unheard: the nodes that have viewers of this document and that became unresponsive before the document began to track
+    connections. These nodes may have recovered since.
     viewers: the viewers that are served individually.
     members: the viewers in watch groups.
     crowds: the watch groups, by node and view.

@@ -119,7 +119,7 @@ class AddIssuer(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do",
 
 
 class AddAnonymous(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="add_anonymous"):
-    """A request to open the pages of exactly these spaces to unauthenticated clients. See `Authority`."""
+    """A request to set the list of spaces whose pages are open to unauthenticated clients. See `Authority`."""
 
     name: Name
     spaces: Annotated[tuple[str, ...], Meta(max_length=ISSUER_SPACES_MAX)]
@@ -187,8 +187,8 @@ class Invite(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", ta
     """A request to create an invitation, which admits one new node to the cluster.
 
     secret: the digest of the invitation that the node must present.
-    expires_ms, cluster_ms: the expiry and the current time in cluster time, which may be far ahead of this document's time.
-    Invitations that have expired by `cluster_ms` are removed.
+    expires_ms, cluster_ms: the invitation's expiry time and the current time. Both are in cluster time, which may be far ahead
+    of the timestamps in the system shard's log. Invitations that have expired by `cluster_ms` are removed.
     """
 
     secret: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]

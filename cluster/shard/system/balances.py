@@ -16,7 +16,7 @@ PAYMENTS_KEPT_MAX = 20
 class Fund(Struct, forbid_unknown_fields=True, frozen=True):
     """A request to add steps to the balance of a space.
 
-    daily: the minimum to which the balance is topped up each day, or None to leave it unchanged.
+    daily: the minimum to which the balance is topped up each day, or None to keep the current minimum.
     limited: whether the balance is enforced.
     """
 

@@ -44,7 +44,7 @@ class Deploy(Struct, forbid_unknown_fields=True, frozen=True):
 
     bundle: the bundle, in base64.
     version: the version that the code declares. The leader fills it in.
-    expected: the space's deployment count when the new code was checked against the old.
+    expected: the space's deployment count at the time when the new code was checked for compatibility with the old.
     """
 
     space: str
