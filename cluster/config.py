@@ -235,9 +235,9 @@ class NodeConfig:
     )
     client_host: str = _setting(
         _ADDRESS,
-        "the address on which the node listens for clients, if they use a different network than peers; if unset, a secure "
-        "cluster uses `host`, and a plain cluster does so only if `host` is a loopback address; a plain cluster never trusts "
-        "remote clients",
+        "the address on which the node listens for clients, if they use a different network than peers; if unset, the node "
+        "uses `host`, except that a node of a plain cluster stays on loopback; a plain cluster always rejects clients on "
+        "other machines",
         default="127.0.0.1",
     )
     client_port: int = _setting(
@@ -275,13 +275,14 @@ class NodeConfig:
     )
     traces_permille: int = _setting(
         Range(0, 1000),
-        "the trace sampling rate, per thousand, for calls that carry no trace context",
+        "how many of every thousand calls are traced, among the calls that carry no trace context",
         default=10,
         kw_only=True,
     )
     traces_slow_ms: int = _setting(
         Range(0, 3_600_000),
-        "the latency above which a call is always traced, as are calls that fail because of a fault; 0 disables this threshold",
+        "the latency above which a call is always traced; 0 disables this threshold; calls that fail because of a fault are "
+        "also always traced",
         unit="ms",
         default=1_000,
         kw_only=True,
@@ -294,15 +295,15 @@ class NodeConfig:
     )
     initial_nodes: tuple[InitialNode, ...] = _setting(
         None,
-        "the bootstrap members of a new cluster, which must be the same list on all of them; after the first start, it is "
-        "used only to find nodes whose address has changed",
+        "the nodes that bootstrap a new cluster together; give each of them the same list; after the first start, the list "
+        "is used only to find nodes whose address has changed",
         change=NEW_NODE,
         default=(),
     )
     join: tuple[str, ...] = _setting(
         None,
-        "the peer addresses of one or more nodes of the cluster to join; after joining, they are used only to find nodes "
-        "whose address has changed",
+        "the peer addresses of one or more nodes of the cluster to join; once the node has joined, these addresses are used "
+        "only to find nodes whose address has changed",
         change=NEW_NODE,
         default=(),
     )
@@ -315,8 +316,8 @@ class NodeConfig:
     )
     shard_count: int = _setting(
         Range(1, SHARDS_MAX),
-        "the initial number of shards; use one per node in a small cluster, because fewer shards allow larger batches; large "
-        "or busy shards are split automatically later",
+        "the initial number of shards; use one per node in a small cluster, because with fewer shards each log entry "
+        "batches more commands; large or busy shards are split automatically later",
         change=NEW_CLUSTER,
         default=SHARDS_DEFAULT,
     )
@@ -334,8 +335,8 @@ class NodeConfig:
     )
     heartbeat_interval_ms: int = _setting(
         Range(10, 10_000),
-        "the interval between Raft heartbeats; it must be at most a third of the election timeout, and preferably a sixth, to "
-        "tolerate lost heartbeats; increase both to reduce traffic",
+        "the interval between Raft heartbeats; it must be at most a third of the election timeout, and preferably a sixth, "
+        "to tolerate lost heartbeats; increase both this interval and the election timeout to reduce traffic",
         unit="ms",
         default=150,
     )
@@ -349,7 +350,8 @@ class NodeConfig:
     lease_reads: str = _setting(
         Choice(("off", "on")),
         "`on` lets a leader serve reads under a lease, without contacting other nodes, which is safe only if clock drift "
-        "stays within lease_drift_ms; before turning it off again, keep the node stopped for one election timeout",
+        "stays within lease_drift_ms; to change it from `on` to `off`, stop the node and wait for one election timeout "
+        "before you start it again",
         default="off",
     )
     lease_drift_ms: int = _setting(
@@ -385,8 +387,8 @@ class NodeConfig:
     )
     apply_slice_ms: int = _setting(
         Range(1, 1000),
-        "how long the node applies commands before it sends responses; decrease it for lower latency, and increase it for "
-        "higher throughput",
+        "how long the node applies committed commands without a break before it pauses to send responses; decrease it for "
+        "lower latency, and increase it for higher throughput",
         unit="ms",
         default=5,
     )
@@ -412,8 +414,8 @@ class NodeConfig:
     )
     placement_warm_up_ms: int = _setting(
         Range(0, 3_600_000),
-        "how long a new leader of shard 0 waits for shard reports before it moves replicas; the wait ends early once 90% of "
-        "the shards have reported; increase it if nodes start slowly",
+        "how long a new leader of the system shard waits for status reports from the other shards before it moves replicas; "
+        "the wait ends early once 90% of the shards have reported; increase it if nodes start slowly",
         unit="ms",
         default=60_000,
     )
@@ -426,8 +428,8 @@ class NodeConfig:
     )
     placement_moves_max: int = _setting(
         Range(1, 64),
-        "the maximum number of replicas that a node receives, or sends, concurrently; a higher value does not speed up moves, "
-        "because they share snapshot_bytes_per_second",
+        "the maximum number of replicas that a node receives, or sends, concurrently; a higher value does not speed up "
+        "moves, because concurrent moves share the bandwidth of snapshot_bytes_per_second",
         default=2,
     )
     placement_split_bytes: int = _setting(
@@ -439,20 +441,21 @@ class NodeConfig:
     )
     placement_split_documents: int = _setting(
         Range(100, 1 << 40),
-        "the number of documents above which a shard is split; decrease it if listing and counting are too slow (a million "
-        "documents take seconds)",
+        "the number of documents above which a shard is split; decrease it if listing or counting a shard's documents is "
+        "too slow, which takes seconds for a million documents",
         default=1_000_000,
     )
     placement_split_load_percent: int = _setting(
         Range(0, 100),
-        "a shard is split if executing its commands uses more than this percentage of a CPU core for several minutes; a node "
-        "runs on one core, and handling requests and responses costs about as much as executing them; 0 disables load-based "
-        "splitting",
+        "a shard is split if executing its commands uses more than this percentage of a CPU core for several minutes; when "
+        "you choose a value, note that a node uses only one core, and that it spends about as much time again on the "
+        "requests and responses for those commands; 0 disables load-based splitting",
         default=25,
     )
     runaway_cpu_ms: int = _setting(
         Range(100, 600_000),
-        "a command or read is interrupted if its CPU time exceeds the time expected for its metered steps by this much",
+        "the CPU time that a command or read may use beyond the time expected for the steps that it has executed; the node "
+        "interrupts it if it uses more",
         unit="ms",
         default=1_000,
     )
@@ -464,8 +467,8 @@ class NodeConfig:
     )
     watchdog_ms: int = _setting(
         Range(100, 600_000),
-        "the node exits if a command runs longer than this without being interrupted; increase it on machines so slow that a "
-        "legitimate command takes seconds",
+        "the node exits if a command runs for longer than this, as a last resort when the command cannot be interrupted; "
+        "increase it on machines so slow that a legitimate command takes seconds",
         unit="ms",
         default=10_000,
     )
@@ -477,7 +480,8 @@ class NodeConfig:
     )
     log_format: str = _setting(
         Choice(LOG_FORMATS),
-        "`json` writes one object per line, with the time, level, event, node and event fields, for log collectors",
+        "`json` is for log collectors: it writes one object per line, with the time, the level, the event's name, the node "
+        "and the event's own fields",
         default="text",
         kw_only=True,
     )
@@ -486,7 +490,8 @@ class NodeConfig:
     )
     divergence_hook: str = _setting(
         _MARKER,
-        "TEST HOOK: node,node:text; on the listed nodes, handlers see the node's name in place of the text; empty disables it",
+        "TEST HOOK: makes replicas diverge; with the value `NODE,NODE:TEXT`, handlers on the listed nodes see their node's "
+        "name in place of TEXT; empty disables it",
         default="",
     )
     _: KW_ONLY
@@ -494,7 +499,10 @@ class NodeConfig:
         _MARKER, "TEST HOOK: a replica halts on a command whose payload contains this string; empty disables it", default=""
     )
     meter_hook: int = _setting(
-        Range(0, 1), "TEST HOOK: 1 disables step metering, so that only the runaway guard can stop a handler", default=0
+        Range(0, 1),
+        "TEST HOOK: 1 disables step metering, so that only the limits runaway_cpu_ms and runaway_memory_bytes can interrupt "
+        "a handler",
+        default=0,
     )
     advertise: str = _setting(
         _OPTIONAL_ADDRESS,
@@ -515,14 +523,15 @@ class NodeConfig:
     )
     advertise_clients: str = _setting(
         _OPTIONAL_HOST_PORT,
-        "the address at which clients reach this node, for nodes behind NAT or a load balancer; defaults to the host "
-        "advertised to peers, with client_port",
+        "the address at which clients reach this node, for nodes behind NAT or a load balancer; defaults to the host name "
+        "that is advertised to peers and the port client_port",
         default="",
     )
     secrets_file: str = _setting(
         _OPTIONAL_PATH,
-        "a file with the output of `moot secrets create`, which must be the same on all nodes of a new secure cluster; later "
-        "it is used only if it has newer secrets than the node, because the node was offline during a rotation",
+        "a file with the output of `moot secrets create`, which must be the same on all nodes of a new secure cluster; "
+        "after the first start, the file is used only if its secrets are newer than the node's, as is needed when the node "
+        "was offline during a secret rotation",
         change=NEW_NODE,
         default="",
     )
@@ -568,22 +577,22 @@ class NodeConfig:
     principal_operations_per_second: int = _setting(
         Range(0, 1 << 30),
         "the per-principal rate limit for operations on this node; set it to about a third of the node's capacity, so that "
-        "one client cannot starve the others; `moot bench flood` measures the value for your machines; 0 means 5,000 in a "
-        "secure cluster, and no limit in a plain one, where principals are not authenticated",
+        "one client cannot starve the others; `moot bench flood` measures a suitable limit for your machines; 0 means 5,000 "
+        "in a secure cluster, and no limit in a plain one, where principals are not authenticated",
         default=0,
     )
     principal_bytes_per_second: int = _setting(
         Range(0, 1 << 40),
-        "the per-principal rate limit for payload bytes on this node; the cluster writes a multiple of this, because every "
-        "replica stores the payloads; 0 means 16 MiB in a secure cluster",
+        "the per-principal rate limit for payload bytes on this node; the resulting disk writes are several times this "
+        "rate, because every replica stores the payloads; 0 means 16 MiB in a secure cluster, and no limit in a plain one",
         unit="bytes",
         default=0,
     )
     chaos: str = _setting(
         Choice(("off", "network", "pause", "kill")),
-        "for staging clusters, the faults that operators may inject into this node with `moot chaos live --context`, each for "
-        "a few seconds; `network` delays or withholds its messages to peers, `pause` also allows suspending the process, and "
-        "`kill` also allows crashing and restarting it",
+        "for staging clusters, the faults that operators may inject into this node with `moot chaos live --context`, each "
+        "for a few seconds; `network` allows delaying or withholding the node's messages to peers, `pause` also allows "
+        "suspending the process, and `kill` also allows crashing and restarting the process",
         default="off",
     )
     archive: str = _setting(
@@ -613,7 +622,8 @@ class NodeConfig:
     )
     archive_backlog_bytes: int = _setting(
         Range(1 << 20, 1 << 44),
-        "how much log a node retains while the archive is unreachable; beyond this limit, the archive will have a gap",
+        "how much Raft log a node retains for later upload while the archive is unreachable; beyond this limit, the node "
+        "truncates its log anyway, which leaves a gap in the archive",
         unit="bytes",
         default=1 << 30,
     )
@@ -633,8 +643,9 @@ class NodeConfig:
     )
     history_days: int = _setting(
         Range(0, 36_500),
-        "the minimum retention period for document history on the nodes; older commands are deleted, so earlier states cannot "
-        "be inspected unless archive_days is longer; use the same value on all nodes; 0 keeps everything",
+        "the minimum retention period for document history on the nodes; older commands are deleted, so a document's "
+        "earlier states can then be inspected only in the archive, if archive_days is longer; use the same value on all "
+        "nodes; 0 keeps everything",
         unit="days",
         default=0,
     )
@@ -820,13 +831,7 @@ def load(
     if path is not None:
         for name, value in _read(path).items():
             if name not in known:
-                near = difflib.get_close_matches(name, known, n=1)
-                _refuse(
-                    name,
-                    value,
-                    f"none, because there is no such setting{f'; did you mean {near[0]}?' if near else ''}",
-                    f"file {path}",
-                )
+                _refuse_unknown(name, value, known, f"file {path}")
             values[name], origins[name] = _found(name, value, path), f"file {path}"
     for name in known:
         variable = ENVIRONMENT_PREFIX + name.upper()
@@ -834,7 +839,7 @@ def load(
             values[name], origins[name] = environment[variable], f"environment {variable}"
     for name, value in (flags or {}).items():
         if name not in known:
-            _refuse(name, value, "none, because there is no such setting", "flag")
+            _refuse_unknown(name, value, known, "flag")
         if value is not None:
             values[name], origins[name] = value, f"flag --{name.replace('_', '-')}"
     for name in ("node_id", "data_dir"):
@@ -888,6 +893,14 @@ def _convert(name: str, value: Any, source: str) -> Any:
 
 def _toml(value: str | int) -> str:
     return json.dumps(value, ensure_ascii=False)
+
+
+def _refuse_unknown(name: str, value: object, known: set[str], source: str) -> NoReturn:
+    near = difflib.get_close_matches(name, known, n=1)
+    advice = f"did you mean {near[0]}?" if near else "`moot config show --help` lists the settings"
+    raise ConfigurationInvalid(
+        f"unknown setting {name} (from {source}); {advice}", field=name, value=value, legal="none", source=source
+    )
 
 
 def _refuse(name: str, value: object, legal: str, source: str = "") -> NoReturn:

@@ -8,8 +8,9 @@ An error's base class determines how the caller should handle it:
     OutcomeUnknown    The command may have been applied. Check before you repeat it.
     OperatorError     A node has a problem that requires an operator.
 
-The first line of each class docstring is the error's default message. The remaining lines describe its details, one per line
-(`name: meaning`). `python -m cluster.cli.errors_page` generates docs/errors.md from these docstrings.
+The first line of each class docstring is the error's default message. The remaining lines describe its details, each as
+`name: meaning` on a new line, with continuation lines indented. `python -m cluster.cli.errors_page` generates docs/errors.md
+from these docstrings.
 """
 
 from __future__ import annotations
@@ -91,7 +92,8 @@ class StaleRoute(RetryableError):
 
     shard_map_version: the version of this node's shard map.
     leader: the node believed to be the shard's leader.
-    split: a split that may be missing from the sender's map, as shard:at:child:end.
+    split: a shard split that may be missing from the sender's map, as `shard:at:child:end`. The range of hashes from `at` to
+        `end` has moved from `shard` to the new shard `child`.
     """
 
 
@@ -120,7 +122,7 @@ class Overloaded(RetryableError):
     """A capacity or rate limit was reached, so the request was not queued.
 
     bound: the name of the limit.
-    limit: the value of the limit, or its name if `bound` is absent.
+    limit: the value of the limit. Some errors have no `bound` and give the limit's name here instead.
     """
 
 
@@ -146,7 +148,8 @@ class LearnerBehind(RetryableError):
 class StaleConfiguration(RetryableError):
     """The shard's Raft configuration has changed since the caller read it; read it again before retrying.
 
-    index: the log index of the latest configuration or, during a recovery, the last index of the surviving replica's log.
+    index: the Raft index of the latest configuration. During a recovery from quorum loss, it is instead the last index in the
+        surviving replica's log.
     """
 
 
@@ -186,7 +189,8 @@ class InvalidName(RejectedError):
 class InvalidRequest(RejectedError):
     """The request is inconsistent or is missing a required field.
 
-    sequence, acked_through: the session's sequence number and acknowledged sequence number, if they conflict.
+    sequence, acked_through: the request's sequence number, and the number up to which the client has acknowledged replies. They
+        are present if they contradict each other.
     ahead_ms: how far ahead the client's clock is, if the timestamp in its session ID is in the future.
     """
 
@@ -195,7 +199,7 @@ class InvalidPayload(RejectedError):
     """The payload is not valid JSON or does not match the channel's schema.
 
     field: the parameter whose value is invalid.
-    parameters: `other` if the parameter names in the payload differ from those that the channel declares.
+    parameters: has the value `other` if the payload omits a required parameter or includes an unknown one.
     """
 
 
@@ -250,7 +254,7 @@ class UnknownNode(RejectedError):
 class UnknownDocument(RejectedError):
     """The document does not exist.
 
-    In a secure cluster, unauthorized clients also receive this error for an existing document that denies them access.
+    In a secure cluster, a client can also receive this error for a document that exists but denies it access.
     """
 
 
@@ -284,9 +288,10 @@ class DocumentFrozen(RejectedError):
 class PermissionDenied(RejectedError):
     """The document's access policy denied the request.
 
-    by: the check that failed, if not the gate: `allow` (message policy), `delete` (delete handler) or `listing` (key listing).
+    by: the check that denied the request: `allow` (the handler's policy), `delete` (the delete handler) or `listing` (the
+        policy for listing keys). It is absent if the gate denied the request.
     error_id: the ID of the traceback in the space's error log, if the gate or policy raised an exception.
-    consumed: `yes` if the command was logged, which consumes its sequence number.
+    consumed: `yes` if the command was logged before it was denied, so the session must not reuse its sequence number.
     role: the role that the caller needs, if a secure cluster rejected an AdminService call.
     names: the host names that the gateway serves, if it rejected an HTTP request for another host.
     spaces: the spaces that the caller's token is valid for, if they do not include the requested space.
@@ -387,7 +392,7 @@ class InvalidSplit(RejectedError):
     """The shard cannot be split at this key hash.
 
     at: the key hash of a split that is already in progress.
-    child: the ID of the shard that this split creates.
+    child: the ID of the shard that the split in progress creates.
     """
 
 
@@ -457,7 +462,8 @@ class NothingSurvives(RejectedError):
 class ForeignArchive(RejectedError):
     """The archive given for the recovery conflicts with the surviving replicas, or cannot be verified against them.
 
-    node: a surviving node that conflicts with the archive; empty if no survivor can either confirm or contradict it.
+    node: a surviving node whose data conflicts with the archive; empty if the archive could not be verified against any
+        surviving node.
     """
 
 
@@ -505,17 +511,19 @@ class HandlerFailed(AnsweredError):
     """The document's code raised an unexpected exception.
 
     error_id: the ID of the traceback in the space's error log.
-    kept: present if a flow failed while processing an answer. The flow has stored the answer and will retry with it later.
+    kept: present if a flow failed while processing the answer to an ask. The flow has stored that answer and will process it
+        again later.
     """
 
 
 class BudgetExceeded(AnsweredError):
     """The handler exceeded its limit on steps, call depth or data size, or was interrupted by the node.
 
-    limit: the limit that was exceeded; `time`, `memory`, `recursion` or `crash` if the handler was interrupted.
+    limit: the name of the limit that was exceeded. If the node interrupted the handler, it is `time`, `memory`, `recursion` or
+        `crash`.
     where: the file and line at which the handler was interrupted, if known.
-    error_id: the ID of an interrupted read, whose source line `moot space errors` shows.
-    kept: present if a flow has stored the answer that it was processing, as in HandlerFailed.
+    error_id: for an interrupted read, the ID under which `moot space errors` shows the source line.
+    kept: present if a flow has stored the answer that it was processing, as for `HANDLER_FAILED`.
     """
 
     ABORTS: ClassVar[frozenset[str]] = frozenset(("time", "memory", "recursion", "crash"))
@@ -551,7 +559,8 @@ class Poisoned(AnsweredError):
 class OutcomeUnknown(ClusterError):
     """The command may have been applied; read the document to check, or retry with the same session and sequence number.
 
-    expected: the next sequence number that the document expects, if it no longer stores the session's earlier results.
+    expected: the next sequence number that the document expects. It is present if the document no longer stores the results of
+        the session's earlier commands.
     key: `forgotten` if the idempotency key was used before but its result is no longer stored. Do not retry in that case.
     deadline: `exceeded` if the caller's deadline expired, in which case the gRPC status is DEADLINE_EXCEEDED.
     """
@@ -640,14 +649,14 @@ class ReleaseMismatch(OperatorError):
 class ApplyHalted(OperatorError):
     """The replica stopped applying the shard's log because of a fault other than an ordinary handler error.
 
-    suspect: the offset, within its log entry, of the command that caused the fault.
+    suspect: the command that caused the fault, as an offset into the batch of commands in its log entry.
     """
 
 
 class WrongCluster(OperatorError):
     """The peer or the data directory belongs to a different cluster.
 
-    found: the ID of that cluster, or the node that the directory belongs to.
+    found: the ID of the other cluster. If the directory belongs to a different node, it is that node's name instead.
     """
 
 

@@ -90,13 +90,16 @@ def connect(
     ca: the cluster's CA certificate, as PEM text or a file path. If omitted, the gateways need certificates from a public CA.
     server_name: the host name to verify the gateways' certificates against, if it differs from the host in the address.
     context: the name of a saved context or the path of a context file, which provides the addresses, CA certificate and token.
-    Explicit arguments override it. `moot token create --context FILE` writes such a file.
+    Explicit arguments override the values in the context. `moot token create --context FILE` writes such a file.
     settings: the session's limits and timeouts.
-    open_timeout_ms: the timeout for the initial connection, shared by up to three addresses, and for each reconnect attempt.
-    refusals: the refusal classes that documents declare. A refusal is raised as the class with its name, or else as Refusal.
-    clock_ms: a clock in Unix milliseconds, used for session IDs. The client corrects it with the gateway's time.
-    Raises InvalidName for an invalid principal, ConfigurationInvalid for other invalid arguments, Unavailable, HandshakeFailed,
-    ForkedProcess, or an error from the cluster, such as Unauthenticated.
+    open_timeout_ms: the timeout for the initial connection and for each reconnect attempt. For the initial connection, the time
+    is divided equally among up to three addresses, which the client tries in turn.
+    refusals: the refusal classes that documents declare. When a handler refuses a command, the client raises the class in this
+    list that has the refusal's name, or Refusal if there is none.
+    clock_ms: a function that returns the time in Unix milliseconds, for the timestamp in session IDs. The client corrects for
+    any difference between this clock and the gateway's.
+    Raises InvalidName for an invalid principal, and ConfigurationInvalid for other invalid arguments. If the session cannot be
+    opened, raises Unavailable, HandshakeFailed, ForkedProcess, or an error from the cluster, such as Unauthenticated.
     """
     return Client(
         *opened(
@@ -121,7 +124,7 @@ def connect(
 class PendingAnswer(BlockingAnswer[asynchronous.PendingAnswer, Answer]):
     """A future for an operation that is in flight. `result()` returns the Answer.
 
-    The operation runs even if you never wait for it, or cancel the wait.
+    The operation runs even if you never await this future, and cancelling the wait does not cancel the operation.
     """
 
     __slots__ = ()
@@ -149,18 +152,21 @@ class Client(BlockingClient[asynchronous.Client]):
         """Return a client that acts as another user and shares this client's connections: `client.acting_as("ann@acme")`.
 
         principal: the user to act as. This requires a plain cluster, or a client that has the `delegate` role.
-        token: the user's own token, which is required otherwise; see `connect`.
+        token: the user's own token; see `connect`. It is required in a secure cluster, unless this client has the `delegate`
+        role.
 
-        The returned client supports all operations. A user's operations stay in order even across repeated calls to
-        `acting_as`. The client is cheap while idle, and closes when this client does.
-        Raises InvalidName, ConfigurationInvalid, WrongLoop, or Unavailable if this client is closed.
+        The returned client supports all operations. If you call `acting_as` several times for one user, that user's operations
+        still execute in order. The returned client uses few resources while idle, and closes when this client does.
+        Raises InvalidName or ConfigurationInvalid for invalid arguments, WrongLoop on another event loop, and Unavailable if
+        this client is closed.
         """
         return Client(self._call(self._inner.acting_as, principal, token=token), self._opened)
 
     def create(self, space: str, key: str, payload: Payload = None, *, idempotency_key: str | bytes | None = None) -> Answer:
         """Create a document.
 
-        idempotency_key: see `send`. A retry with the same key returns the original result instead of raising DocumentExists.
+        idempotency_key: see `send`. A retry with the same idempotency key returns the original result instead of raising
+        DocumentExists.
         Raises ClusterError, for example DocumentExists or HandlerRefused, in which case no document was created.
         """
         return self._wait(self._inner.create(space, key, payload, idempotency_key=idempotency_key))
@@ -171,8 +177,9 @@ class Client(BlockingClient[asynchronous.Client]):
         """Send a message, and return the handler's result once the message is committed and executed. Raises ClusterError.
 
         idempotency_key: 1 to 64 bytes that deduplicate the message across clients and restarts, for example in a task that may
-        be retried. If a principal sends several messages to the document with the same key within five minutes, only one
-        executes and all return its result. A message with a key is not ordered relative to this client's other messages.
+        be retried. If a principal sends the document several messages with the same idempotency key within five minutes, only
+        one executes and all return its result. A message with an idempotency key is not ordered relative to this client's other
+        messages.
         """
         return self._wait(self._inner.send(space, key, channel, payload, idempotency_key=idempotency_key))
 
@@ -222,7 +229,8 @@ class Client(BlockingClient[asynchronous.Client]):
         *,
         on_progress: Callable[[int, int], None] | None = None,
     ) -> Blob:
-        """Upload a file, and return a Blob that messages to the document can use as a parameter for the next hour.
+        """Upload a file, and return a Blob that refers to it. For the next hour, you can pass that Blob as a parameter in
+        messages to the document.
 
         file: a path, an open binary file, or bytes.
         media_type: the file's media type, which by default is guessed from its name.
@@ -242,9 +250,10 @@ class Client(BlockingClient[asynchronous.Client]):
         """Answer an ask that a document has addressed to this client's principal, and return the handler's result.
 
         value: a value of the type that the handler expects. Bytes are treated as encoded JSON.
-        idempotency_key: see `send`. Retrying an accepted answer with the same key does not raise AskClosed.
+        idempotency_key: see `send`. Retrying an accepted answer with the same idempotency key does not raise AskClosed.
         Raises AskClosed if the ask was already answered or has expired, InvalidPayload if the value has the wrong type, and
-        HandlerRefused (or the author's class) if the handler refuses the answer. After a refusal, the ask remains open.
+        HandlerRefused (or the matching class from `refusals`) if the handler refuses the answer. After a refusal, the ask
+        remains open.
         """
         return self._wait(self._inner.answer(space, key, ask, value, idempotency_key=idempotency_key))
 
@@ -272,8 +281,8 @@ class Client(BlockingClient[asynchronous.Client]):
     def watch(self, space: str, key: str, *, resume_after: Position | None = None, arguments: Arguments | None = None) -> Watch:
         """Subscribe to a document: receive its view, then every change. The watch resumes automatically after a reconnect.
 
-        resume_after: the position to resume after. Assign the view at that position, read with the same arguments, to
-        `watch.view`; otherwise you receive only patches.
+        resume_after: the position to resume after. The server does not send the initial view in this case. To receive views as
+        well as patches, set `watch.view` to the view at that position, computed with the same `arguments`.
         arguments: the arguments for views and table windows, which `Watch.show` can change later.
         """
         return Watch(self._call(self._inner.watch, space, key, resume_after=resume_after, arguments=arguments), self._opened)
@@ -304,7 +313,7 @@ class Client(BlockingClient[asynchronous.Client]):
         """Look up documents in an index, such as "Market.listed". Returns one page of results, in index order.
 
         where: exact values for the leading fields of the index, by name.
-        start, stop: the range of the next field; `stop` is exclusive.
+        start, stop: the range of the first index field that `where` does not fix; `stop` is exclusive.
         reverse: whether to return the results in descending order.
         after: the `next` cursor of the previous page. All other arguments except `limit` must stay the same.
 
@@ -390,12 +399,13 @@ class Document(Blocking[asynchronous.Document]):
         return PendingAnswer(self._call(self._inner.send_nowait, channel, payload), self._opened)
 
     def add(self, tally: str, amount: int = 1) -> PendingAnswer:
-        """Increment a Tally that was declared with `add=`. The client coalesces increments and sends one sum at a time, so any
-        call rate is safe.
+        """Increment a Tally that was declared with `add=`. The client adds up the increments and has only one request in flight
+        at a time, so you can call this method at any rate.
 
         The result is a future: `result()` returns the tally's new value.
-        Once it succeeds, this increment has been counted exactly once, as has every earlier one that did not fail. Other
-        messages do not wait for pending increments. Raises InvalidPayload unless the amount is between 1 and 2^31-1.
+        When the future succeeds, this increment has been counted exactly once, as has every earlier increment that did not
+        fail. Other messages do not wait for pending increments. Raises InvalidPayload unless the amount is between 1 and
+        2^31-1.
         """
         return PendingAnswer(self._call(self._inner.add, tally, amount), self._opened)
 
@@ -465,9 +475,10 @@ class Document(Blocking[asynchronous.Document]):
 class Watch(BlockingSteps[asynchronous.Watch, Change]):
     """A subscription to one document: `for change in watch`. If the watch fails, the iterator raises the error.
 
-    A slow consumer receives fewer, larger changes instead of a growing backlog, because the server receives flow-control credit
-    only when a change is consumed. An unread watch therefore buffers no more than its credit. The watch ends when its `async
-    with` block exits, when `close()` is called, or when it is garbage-collected.
+    A watch uses credit-based flow control: the server sends at most `Settings.watch_credit_bytes` of changes that your code has
+    not consumed yet. A slow consumer therefore receives fewer, larger changes instead of a growing backlog.
+
+    The watch ends when its `with` block exits, when `close()` is called, or when it is garbage-collected.
     """
 
     __slots__ = ()
@@ -484,22 +495,24 @@ class Watch(BlockingSteps[asynchronous.Watch, Change]):
 
     @property
     def behind(self) -> int:
-        """The number of changes that have arrived but have not been consumed. Consume them before acting on the view, because
-        the document may have advanced while you were waiting for your own messages.
+        """The number of changes that have arrived but have not been consumed. If it is not 0, the view is out of date, so
+        consume those changes before you act on it. Changes can accumulate while you await the result of a message, for example.
         """
         return self._inner.behind
 
     def show(self, arguments: Mapping[str, Mapping[str, Any]]) -> int:
-        """Replace all arguments for views and table windows: `{view: {parameter: value}, table: {"latest": rows}}`.
+        """Replace all the arguments that this watch passes to `@read.view` methods and table windows: `{view: {parameter:
+        value}, table: {"latest": rows}}`.
 
-        Returns the version of these arguments. A change whose `arguments` is at least this version reflects them, or later
-        ones. If the document rejects the arguments, the iterator raises InvalidArguments once. You can then continue iterating,
-        and the watch keeps its previous arguments.
+        Returns a version number for these arguments. When `change.arguments` reaches that number, the view reflects these
+        arguments or later ones. If the document rejects the arguments, the iterator raises InvalidArguments once. You can then
+        continue iterating, and the watch keeps its previous arguments.
         """
         return self._call(self._inner.show, arguments)
 
     def present(self, value: Mapping[str, Any] | None) -> None:
-        """Publish a presence value to the document's other viewers for as long as this watch is open. None clears it.
+        """Publish a presence value, such as a cursor position, to the document's other viewers. They see it for as long as this
+        watch is open. Pass None to clear the value.
 
         The document class needs a `Presence` field, which exposes all viewers' values in the view. The value is resent after a
         reconnect or a leader change. Above 30 updates per second, intermediate values are skipped, but the latest is always
@@ -509,15 +522,15 @@ class Watch(BlockingSteps[asynchronous.Watch, Change]):
 
 
 class Ask(Blocking[asynchronous.Ask]):
-    """A request from a document, leased to this client.
+    """A request from a document. This client holds a lease on it, and the ask is redelivered if the lease expires.
 
     document: the document that issued the ask.
     id: the ask's ID, which is the same on every delivery.
     request: the decoded request.
     handler: the handler that receives the answer.
     deadline: when the ask expires if it is not answered.
-    attempt: the number of deliveries, as counted by the shard's current leader.
-    age: the time since the first delivery known to that leader.
+    attempt: how many times the shard's current leader has delivered the ask.
+    age: the time since that leader first delivered the ask.
     traceparent: the trace context of the command that issued the ask, if it was traced.
     """
 
@@ -566,8 +579,8 @@ class Ask(Blocking[asynchronous.Ask]):
     def answer(self, value: Any) -> bool:
         """Answer the ask. Returns False if it was already answered or has expired.
 
-        That is not an error, because an ask may be delivered more than once. Otherwise raises the same errors as Client.answer.
-        If the handler refuses the answer, you may try another.
+        A result of False is not an error, because an ask may be delivered more than once. Other failures raise the same errors
+        as Client.answer. If the handler refuses the answer, you may send a different one.
         """
         return self._wait(self._inner.answer(value))
 
@@ -604,8 +617,8 @@ class TextEditor(BlockingContext[asynchronous.TextEditor]):
     def splice(self, at: int, delete: int = 0, insert: str = "") -> None:
         """Delete `delete` code points at offset `at`, and insert `insert` in their place.
 
-        Raises IndexError if the range is outside the text, WrongLoop, or the error that stopped the editor. In all these cases,
-        the text is unchanged.
+        Raises IndexError if the range is outside the text, and WrongLoop on another event loop. If an error has stopped the
+        editor, raises that error. In all these cases, the text is unchanged.
         """
         self._call(self._inner.splice, at, delete, insert)
 
@@ -622,19 +635,23 @@ class TextEditor(BlockingContext[asynchronous.TextEditor]):
         self._wait(self._inner.settled())
 
     def reached(self, index: int) -> None:
-        """Wait until the local text includes the given document index. Raises the error that stopped the editor, if any."""
+        """Wait until the local text includes all edits up to the document position with this index. Raises the error that
+        stopped the editor, if any.
+        """
         self._wait(self._inner.reached(index))
 
     def changed(self) -> None:
-        """Wait until the text or the in-flight edit changes. Raises the error that stopped the editor, if any."""
+        """Wait until the local text changes, or the edit that is awaiting acknowledgment does. Raises the error that stopped
+        the editor, if any.
+        """
         self._wait(self._inner.changed())
 
 
 class Handle(Generic[ViewT]):
-    """The base class of generated typed clients.
+    """The base class of the typed clients that Moot generates from a document's schema. An instance refers to one document.
 
     view_type: the TypedDict of the view.
-    result_types: the result type of each channel that returns a value; the key "" stands for creation.
+    result_types: the result type of each channel that returns a value; the entry for "" is the result type of the constructor.
     answer_types: the result type of each answer handler that returns a value.
     event_types: the event class and value type of each event, by name.
     """
@@ -669,7 +686,9 @@ class Handle(Generic[ViewT]):
         self.document.delete()
 
     def watch(self) -> TypedWatch[ViewT]:
-        """Subscribe to the document: `with`, then `for view in watch`. Raises ClientOutdated and Watch's errors."""
+        """Subscribe to the document. Open the returned watch with `with`, and iterate with `for view in watch`. The
+        iterator raises the same errors as a Watch, and ClientOutdated.
+        """
         return TypedWatch(self.document.watch(), self.view_type, self.document.id.space)
 
     def _events(self, watch: TypedWatch[ViewT]) -> list[Any]:
@@ -721,14 +740,14 @@ class HandleWithArguments(Handle[ViewT], Generic[ViewT, ArgumentsT]):
         return self.document.blob(blob, consistency=consistency, arguments=plain(arguments))
 
     def watch(self, *, arguments: ArgumentsT | None = None) -> WatchWithArguments[ViewT, ArgumentsT]:
-        """Subscribe to the document with these arguments, like Handle.watch. The watch's `show` method replaces them."""
+        """Subscribe to the document with these arguments, like Handle.watch. `watch.show` replaces the arguments."""
         return WatchWithArguments(self.document.watch(arguments=plain(arguments)), self.view_type, self.document.id.space)
 
 
 class TypedWatch(Generic[ViewT]):
     """A document subscription that yields typed views.
 
-    passed: the events of the last consumed change.
+    passed: the events that arrived with the last consumed change.
     """
 
     def __init__(self, watch: Watch, view_type: Any, space: str = "") -> None:
@@ -775,7 +794,9 @@ class WatchWithArguments(TypedWatch[ViewT], Generic[ViewT, ArgumentsT]):
     """A typed document subscription whose view and window arguments can be changed."""
 
     def show(self, arguments: ArgumentsT) -> None:
-        """Replace all arguments. If the document rejects them, the iterator raises InvalidArguments once and can be resumed."""
+        """Replace all view and window arguments. If the document rejects them, the iterator raises InvalidArguments once, and
+        you can then continue to iterate.
+        """
         self._watch.show(plain(arguments))
 
 

@@ -19,7 +19,7 @@ from datetime import timedelta
 from typing import Any, Final
 
 from cluster import client
-from cluster.documents.deploy.reference import described
+from cluster.documents.deploy.reference import cell, described
 from cluster.errors import ClusterError
 
 _FIRST: Final = ("connect", "Client", "Document", "Answer", "PendingAnswer", "Watch", "Change", "Asks", "Ask", "TextEditor")
@@ -33,8 +33,11 @@ _HEAD: Final = """\
 
 This page describes everything that `moot.client` exports. [Clients](clients.md) shows how to use it.
 
-A failed call raises an [error](../errors.md) from `moot.errors`, which reports whether state was changed. The client retries an
-operation only when that is safe, so a message is never executed twice.
+A failed call raises an [error](../errors.md) from `moot.errors`, which reports whether the call changed any state. The client
+retries an operation only when that is safe, so a message is never executed twice.
+
+A *change* is one update that a watch delivers. Your code *consumes* a change when the watch's iterator returns it. A table's
+*window* is the range of its rows that a viewer receives, such as the latest 50.
 """
 
 
@@ -66,7 +69,7 @@ def _called(name: str, value: Any) -> list[str]:
 
 def _table(name: str, value: Any) -> list[str]:
     rows = list(_members(name, value)) if inspect.isclass(value) else []
-    return ["| | |", "|---|---|", *rows, ""] if rows else []
+    return ["| Member | Description |", "|---|---|", *rows, ""] if rows else []
 
 
 def _members(name: str, value: type) -> Iterator[str]:
@@ -80,7 +83,7 @@ def _members(name: str, value: type) -> Iterator[str]:
         function = defined.fget if isinstance(defined, property) else getattr(defined, "__func__", defined)
         if not inspect.isfunction(function) or member in _INTERNAL:
             continue
-        text = _first_paragraph(function)
+        text = _description(function)
         if not text.startswith("For the "):
             call = "" if isinstance(defined, property) else _signature(inspect.signature(function), bound=True)
             shown = f"{_awaited(function)}{receiver}.{member}{call}".replace("|", "\\|")
@@ -101,11 +104,10 @@ def _attributes(kind: type) -> Iterator[tuple[str, str]]:
                         yield name, " ".join(text.split())
 
 
-def _first_paragraph(function: Callable[..., Any]) -> str:
-    """Return the first paragraph of a docstring, following a reference such as "See Client.read." """
-    text = " ".join((inspect.getdoc(function) or "").partition("\n\n")[0].split())
-    same = _SAME.fullmatch(text)
-    return _first_paragraph(getattr(getattr(client, same[1]), same[2])) if same else text
+def _description(function: Callable[..., Any]) -> str:
+    """Return a docstring as a table cell, following a reference such as "See Client.read." """
+    same = _SAME.fullmatch((inspect.getdoc(function) or "").partition("\n\n")[0])
+    return _description(getattr(getattr(client, same[1]), same[2])) if same else cell(described(function))
 
 
 def _awaited(function: Callable[..., Any]) -> str:

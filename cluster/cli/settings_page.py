@@ -109,7 +109,8 @@ Settings cannot be changed while a node is running. The "Change" column shows wh
 | {NEW_NODE} | Only on a node whose `data_dir` is empty. |
 | {NEW_CLUSTER} | Only when a cluster is bootstrapped. |
 
-Document limits are [configured per space](limits.md#set-limits-for-one-space). `moot space settings SPACE` shows them.
+Limits on documents are not node settings: they are [configured per space](limits.md#set-limits-for-one-space), and
+`moot space settings SPACE` shows them.
 """
 VARIABLES: Final[dict[str, dict[str, str]]] = {
     "Cluster selection": {

@@ -40,15 +40,15 @@ Reply = Callable[[str, str, str, Any], Awaitable[Any]]
 
 
 class Ask:
-    """A request from a document, leased to this client.
+    """A request from a document. This client holds a lease on it, and the ask is redelivered if the lease expires.
 
     document: the document that issued the ask.
     id: the ask's ID, which is the same on every delivery.
     request: the decoded request.
     handler: the handler that receives the answer.
     deadline: when the ask expires if it is not answered.
-    attempt: the number of deliveries, as counted by the shard's current leader.
-    age: the time since the first delivery known to that leader.
+    attempt: how many times the shard's current leader has delivered the ask.
+    age: the time since that leader first delivered the ask.
     traceparent: the trace context of the command that issued the ask, if it was traced.
     """
 
@@ -82,8 +82,8 @@ class Ask:
     async def answer(self, value: Any) -> bool:
         """Answer the ask. Returns False if it was already answered or has expired.
 
-        That is not an error, because an ask may be delivered more than once. Otherwise raises the same errors as Client.answer.
-        If the handler refuses the answer, you may try another.
+        A result of False is not an error, because an ask may be delivered more than once. Other failures raise the same errors
+        as Client.answer. If the handler refuses the answer, you may send a different one.
         """
         return await self._reply(self._answer, value)
 

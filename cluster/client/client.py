@@ -135,7 +135,7 @@ class Answer:
 class PendingAnswer:
     """A future for an operation that is in flight. `await` it to get the Answer.
 
-    The operation runs even if you never wait for it, or cancel the wait.
+    The operation runs even if you never await this future, and cancelling the wait does not cancel the operation.
     """
 
     __slots__ = ("_check", "_future", "_generation")
@@ -191,11 +191,13 @@ class Client:
         """Return a client that acts as another user and shares this client's connections: `client.acting_as("ann@acme")`.
 
         principal: the user to act as. This requires a plain cluster, or a client that has the `delegate` role.
-        token: the user's own token, which is required otherwise; see `connect`.
+        token: the user's own token; see `connect`. It is required in a secure cluster, unless this client has the `delegate`
+        role.
 
-        The returned client supports all operations. A user's operations stay in order even across repeated calls to
-        `acting_as`. The client is cheap while idle, and closes when this client does.
-        Raises InvalidName, ConfigurationInvalid, WrongLoop, or Unavailable if this client is closed.
+        The returned client supports all operations. If you call `acting_as` several times for one user, that user's operations
+        still execute in order. The returned client uses few resources while idle, and closes when this client does.
+        Raises InvalidName or ConfigurationInvalid for invalid arguments, WrongLoop on another event loop, and Unavailable if
+        this client is closed.
         """
         self.check_use()
         if principal:
@@ -209,7 +211,8 @@ class Client:
     ) -> Answer:
         """Create a document.
 
-        idempotency_key: see `send`. A retry with the same key returns the original result instead of raising DocumentExists.
+        idempotency_key: see `send`. A retry with the same idempotency key returns the original result instead of raising
+        DocumentExists.
         Raises ClusterError, for example DocumentExists or HandlerRefused, in which case no document was created.
         """
         if idempotency_key is not None:
@@ -224,8 +227,9 @@ class Client:
         """Send a message, and return the handler's result once the message is committed and executed. Raises ClusterError.
 
         idempotency_key: 1 to 64 bytes that deduplicate the message across clients and restarts, for example in a task that may
-        be retried. If a principal sends several messages to the document with the same key within five minutes, only one
-        executes and all return its result. A message with a key is not ordered relative to this client's other messages.
+        be retried. If a principal sends the document several messages with the same idempotency key within five minutes, only
+        one executes and all return its result. A message with an idempotency key is not ordered relative to this client's other
+        messages.
         """
         if idempotency_key is not None:
             place, once = _address(space, key), _checked(idempotency_key)
@@ -296,7 +300,8 @@ class Client:
         *,
         on_progress: Callable[[int, int], None] | None = None,
     ) -> Blob:
-        """Upload a file, and return a Blob that messages to the document can use as a parameter for the next hour.
+        """Upload a file, and return a Blob that refers to it. For the next hour, you can pass that Blob as a parameter in
+        messages to the document.
 
         file: a path, an open binary file, or bytes.
         media_type: the file's media type, which by default is guessed from its name.
@@ -324,9 +329,10 @@ class Client:
         """Answer an ask that a document has addressed to this client's principal, and return the handler's result.
 
         value: a value of the type that the handler expects. Bytes are treated as encoded JSON.
-        idempotency_key: see `send`. Retrying an accepted answer with the same key does not raise AskClosed.
+        idempotency_key: see `send`. Retrying an accepted answer with the same idempotency key does not raise AskClosed.
         Raises AskClosed if the ask was already answered or has expired, InvalidPayload if the value has the wrong type, and
-        HandlerRefused (or the author's class) if the handler refuses the answer. After a refusal, the ask remains open.
+        HandlerRefused (or the matching class from `refusals`) if the handler refuses the answer. After a refusal, the ask
+        remains open.
         """
         check_space(space)
         check_key(key)
@@ -363,8 +369,8 @@ class Client:
     def watch(self, space: str, key: str, *, resume_after: Position | None = None, arguments: Arguments | None = None) -> Watch:
         """Subscribe to a document: receive its view, then every change. The watch resumes automatically after a reconnect.
 
-        resume_after: the position to resume after. Assign the view at that position, read with the same arguments, to
-        `watch.view`; otherwise you receive only patches.
+        resume_after: the position to resume after. The server does not send the initial view in this case. To receive views as
+        well as patches, set `watch.view` to the view at that position, computed with the same `arguments`.
         arguments: the arguments for views and table windows, which `Watch.show` can change later.
         """
         check_space(space)
@@ -408,7 +414,7 @@ class Client:
         """Look up documents in an index, such as "Market.listed". Returns one page of results, in index order.
 
         where: exact values for the leading fields of the index, by name.
-        start, stop: the range of the next field; `stop` is exclusive.
+        start, stop: the range of the first index field that `where` does not fix; `stop` is exclusive.
         reverse: whether to return the results in descending order.
         after: the `next` cursor of the previous page. All other arguments except `limit` must stay the same.
 
@@ -662,12 +668,13 @@ class Document:
         return self._client.issue_checked(self.id, channel, payload)
 
     def add(self, tally: str, amount: int = 1) -> PendingAnswer:
-        """Increment a Tally that was declared with `add=`. The client coalesces increments and sends one sum at a time, so any
-        call rate is safe.
+        """Increment a Tally that was declared with `add=`. The client adds up the increments and has only one request in flight
+        at a time, so you can call this method at any rate.
 
         The result is a future: `await` it to get the tally's new value.
-        Once it succeeds, this increment has been counted exactly once, as has every earlier one that did not fail. Other
-        messages do not wait for pending increments. Raises InvalidPayload unless the amount is between 1 and 2^31-1.
+        When the future succeeds, this increment has been counted exactly once, as has every earlier increment that did not
+        fail. Other messages do not wait for pending increments. Raises InvalidPayload unless the amount is between 1 and
+        2^31-1.
         """
         self._client.check_use()
         additions = self._client.additions.get((self.id.space, self.id.key, tally))
@@ -751,13 +758,16 @@ class connect:
     ca: the cluster's CA certificate, as PEM text or a file path. If omitted, the gateways need certificates from a public CA.
     server_name: the host name to verify the gateways' certificates against, if it differs from the host in the address.
     context: the name of a saved context or the path of a context file, which provides the addresses, CA certificate and token.
-    Explicit arguments override it. `moot token create --context FILE` writes such a file.
+    Explicit arguments override the values in the context. `moot token create --context FILE` writes such a file.
     settings: the session's limits and timeouts.
-    open_timeout_ms: the timeout for the initial connection, shared by up to three addresses, and for each reconnect attempt.
-    refusals: the refusal classes that documents declare. A refusal is raised as the class with its name, or else as Refusal.
-    clock_ms: a clock in Unix milliseconds, used for session IDs. The client corrects it with the gateway's time.
-    Raises InvalidName for an invalid principal, ConfigurationInvalid for other invalid arguments, Unavailable, HandshakeFailed,
-    ForkedProcess, or an error from the cluster, such as Unauthenticated.
+    open_timeout_ms: the timeout for the initial connection and for each reconnect attempt. For the initial connection, the time
+    is divided equally among up to three addresses, which the client tries in turn.
+    refusals: the refusal classes that documents declare. When a handler refuses a command, the client raises the class in this
+    list that has the refusal's name, or Refusal if there is none.
+    clock_ms: a function that returns the time in Unix milliseconds, for the timestamp in session IDs. The client corrects for
+    any difference between this clock and the gateway's.
+    Raises InvalidName for an invalid principal, and ConfigurationInvalid for other invalid arguments. If the session cannot be
+    opened, raises Unavailable, HandshakeFailed, ForkedProcess, or an error from the cluster, such as Unauthenticated.
     """
 
     def __init__(

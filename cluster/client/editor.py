@@ -75,8 +75,8 @@ class TextEditor:
     def splice(self, at: int, delete: int = 0, insert: str = "") -> None:
         """Delete `delete` code points at offset `at`, and insert `insert` in their place.
 
-        Raises IndexError if the range is outside the text, WrongLoop, or the error that stopped the editor. In all these cases,
-        the text is unchanged.
+        Raises IndexError if the range is outside the text, and WrongLoop on another event loop. If an error has stopped the
+        editor, raises that error. In all these cases, the text is unchanged.
         """
         local = self._open()
         self._own_loop.check()
@@ -96,11 +96,15 @@ class TextEditor:
         await self._until(lambda: self._open().settled)
 
     async def reached(self, index: int) -> None:
-        """Wait until the local text includes the given document index. Raises the error that stopped the editor, if any."""
+        """Wait until the local text includes all edits up to the document position with this index. Raises the error that
+        stopped the editor, if any.
+        """
         await self._until(lambda: self._open().base >= index)
 
     async def changed(self) -> None:
-        """Wait until the text or the in-flight edit changes. Raises the error that stopped the editor, if any."""
+        """Wait until the local text changes, or the edit that is awaiting acknowledgment does. Raises the error that stopped
+        the editor, if any.
+        """
         self._open()
         self._moved.clear()
         await self._moved.wait()

@@ -59,10 +59,10 @@ class MessageOutdated(ClientOutdated, UnknownChannel):
 
 
 class Handle(Generic[ViewT]):
-    """The base class of generated typed clients.
+    """The base class of the typed clients that Moot generates from a document's schema. An instance refers to one document.
 
     view_type: the TypedDict of the view.
-    result_types: the result type of each channel that returns a value; the key "" stands for creation.
+    result_types: the result type of each channel that returns a value; the entry for "" is the result type of the constructor.
     answer_types: the result type of each answer handler that returns a value.
     event_types: the event class and value type of each event, by name.
     """
@@ -97,7 +97,9 @@ class Handle(Generic[ViewT]):
         await self.document.delete()
 
     def watch(self) -> TypedWatch[ViewT]:
-        """Subscribe to the document: `async with`, then `async for view in watch`. Raises ClientOutdated and Watch's errors."""
+        """Subscribe to the document. Open the returned watch with `async with`, and iterate with `async for view in watch`. The
+        iterator raises the same errors as a Watch, and ClientOutdated.
+        """
         return TypedWatch(self.document.watch(), self.view_type, self.document.id.space)
 
     def _events(self, watch: TypedWatch[ViewT]) -> list[Any]:
@@ -149,14 +151,14 @@ class HandleWithArguments(Handle[ViewT], Generic[ViewT, ArgumentsT]):
         return await self.document.blob(blob, consistency=consistency, arguments=plain(arguments))
 
     def watch(self, *, arguments: ArgumentsT | None = None) -> WatchWithArguments[ViewT, ArgumentsT]:
-        """Subscribe to the document with these arguments, like Handle.watch. The watch's `show` method replaces them."""
+        """Subscribe to the document with these arguments, like Handle.watch. `watch.show` replaces the arguments."""
         return WatchWithArguments(self.document.watch(arguments=plain(arguments)), self.view_type, self.document.id.space)
 
 
 class TypedWatch(Generic[ViewT]):
     """A document subscription that yields typed views.
 
-    passed: the events of the last consumed change.
+    passed: the events that arrived with the last consumed change.
     """
 
     def __init__(self, watch: Watch, view_type: Any, space: str = "") -> None:
@@ -201,7 +203,9 @@ class WatchWithArguments(TypedWatch[ViewT], Generic[ViewT, ArgumentsT]):
     """A typed document subscription whose view and window arguments can be changed."""
 
     def show(self, arguments: ArgumentsT) -> None:
-        """Replace all arguments. If the document rejects them, the iterator raises InvalidArguments once and can be resumed."""
+        """Replace all view and window arguments. If the document rejects them, the iterator raises InvalidArguments once, and
+        you can then continue to iterate.
+        """
         self._watch.show(plain(arguments))
 
 

@@ -10,7 +10,8 @@ NAMED: Final = 8
 
 
 def page_before(window: Mapping[str, Any], count: int | None = None) -> dict[str, Any] | None:
-    """Return the window arguments for the previous page: `watch.show({"lines": page_before(watch.view["lines"])})`.
+    """Return the arguments that move a table's window to the previous page of rows: `watch.show({"lines":
+    page_before(watch.view["lines"])})`.
 
     count: the number of rows, or None for the window's default size.
 
@@ -23,7 +24,9 @@ def page_before(window: Mapping[str, Any], count: int | None = None) -> dict[str
 
 
 def page_after(window: Mapping[str, Any], count: int | None = None) -> dict[str, Any] | None:
-    """Return the window arguments for the next page, like `page_before`. Returns None if there are no newer rows."""
+    """Return the arguments that move a table's window to the next page of rows. Use it like `page_before`. Returns None if
+    there are no newer rows.
+    """
     names = list(window["rows"])
     if window["total"] == _older(window) + len(names):
         return None

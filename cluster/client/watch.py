@@ -25,7 +25,8 @@ class Change:
     position: the document's new position.
     view: the viewer's current view. Treat it as immutable, because successive views share structure.
     patch: the JSON Patch operations since the previous change; None if the view was replaced, in which case `reset` is true.
-    arguments: the version of the arguments that produced the view, as returned by `Watch.show`; 0 for the initial arguments.
+    arguments: identifies the view arguments with which this view was computed. It is the number that `Watch.show` returned for
+    them, or 0 for the arguments with which the watch was opened.
     events: the events emitted for this viewer since the previous change, in order. Each is delivered at most once.
     """
 
@@ -91,9 +92,10 @@ class Arrivals:
 class Watch:
     """A subscription to one document: `async for change in watch`. If the watch fails, the iterator raises the error.
 
-    A slow consumer receives fewer, larger changes instead of a growing backlog, because the server receives flow-control credit
-    only when a change is consumed. An unread watch therefore buffers no more than its credit. The watch ends when its `async
-    with` block exits, when `close()` is called, or when it is garbage-collected.
+    A watch uses credit-based flow control: the server sends at most `Settings.watch_credit_bytes` of changes that your code has
+    not consumed yet. A slow consumer therefore receives fewer, larger changes instead of a growing backlog.
+
+    The watch ends when its `async with` block exits, when `close()` is called, or when it is garbage-collected.
     """
 
     def __init__(
@@ -115,14 +117,16 @@ class Watch:
         self.arrivals = Arrivals()
         """The buffer that the connection fills."""
         self.view: Any = None
-        """The view after the last consumed change. None if the watch resumed from a position and no view was assigned."""
+        """The view after the last consumed change. None if the watch was opened with `resume_after` and you have not assigned
+        the view at that position to this attribute.
+        """
         self.position: Position | None = None
         """The document's position after the last consumed change."""
 
     @property
     def behind(self) -> int:
-        """The number of changes that have arrived but have not been consumed. Consume them before acting on the view, because
-        the document may have advanced while you were waiting for your own messages.
+        """The number of changes that have arrived but have not been consumed. If it is not 0, the view is out of date, so
+        consume those changes before you act on it. Changes can accumulate while you await the result of a message, for example.
         """
         return len(self.arrivals.deltas)
 
@@ -154,11 +158,12 @@ class Watch:
         return Change(self.position, self.view, patch, delta.arguments, events_of(delta))
 
     def show(self, arguments: Mapping[str, Mapping[str, Any]]) -> int:
-        """Replace all arguments for views and table windows: `{view: {parameter: value}, table: {"latest": rows}}`.
+        """Replace all the arguments that this watch passes to `@read.view` methods and table windows: `{view: {parameter:
+        value}, table: {"latest": rows}}`.
 
-        Returns the version of these arguments. A change whose `arguments` is at least this version reflects them, or later
-        ones. If the document rejects the arguments, the iterator raises InvalidArguments once. You can then continue iterating,
-        and the watch keeps its previous arguments.
+        Returns a version number for these arguments. When `change.arguments` reaches that number, the view reflects these
+        arguments or later ones. If the document rejects the arguments, the iterator raises InvalidArguments once. You can then
+        continue iterating, and the watch keeps its previous arguments.
         """
         self._check_use()
         self._version += 1
@@ -166,7 +171,8 @@ class Watch:
         return self._version
 
     def present(self, value: Mapping[str, Any] | None) -> None:
-        """Publish a presence value to the document's other viewers for as long as this watch is open. None clears it.
+        """Publish a presence value, such as a cursor position, to the document's other viewers. They see it for as long as this
+        watch is open. Pass None to clear the value.
 
         The document class needs a `Presence` field, which exposes all viewers' values in the view. The value is resent after a
         reconnect or a leader change. Above 30 updates per second, intermediate values are skipped, but the latest is always

@@ -22,12 +22,12 @@ OTHER: Final = "_other"
 LABELLED: Final[Mapping[str, tuple[str, str]]] = {
     "moot_space_steps_total": (
         "space",
-        "Steps executed by a space's code, for reads and for commands in the shards that this node leads.",
+        "Steps executed by a space's code. Includes reads on this node, and commands in the shards that this node leads.",
     ),
     "moot_space_failures_total": ("space", "Messages whose handler failed, counted on both leaders and followers."),
     "moot_space_flow_failures_total": (
         "space",
-        "Flow segments that failed and will be retried, counted on both leaders and followers.",
+        "Times that a flow failed between two awaits and was scheduled for a retry, counted on both leaders and followers.",
     ),
     "moot_space_workers_behind_seconds": (
         "space",

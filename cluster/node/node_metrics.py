@@ -36,7 +36,8 @@ GAUGES: Final[Mapping[str, str]] = {
     "moot_shards_led": "Shards that this node leads.",
     "moot_shards_leaderless": "Shards whose leader is unknown to this node.",
     "moot_shards_halted": (
-        "Replicas on this node that are not applying their log: halted, corrupt, diverged, or missing their code."
+        "Replicas on this node that are not applying their log, because they are halted, corrupt or diverged, or do not "
+        "have the document code that they need."
     ),
     "moot_replication_lag_entries": (
         "Replication lag of the slowest replica, in log entries, across the shards that this node leads."
@@ -46,13 +47,17 @@ GAUGES: Final[Mapping[str, str]] = {
     "moot_event_loop_lag_seconds": (
         "Smoothed delay of the event loop's timers; high values indicate that the process is overloaded."
     ),
-    "moot_gossip_health": "Local health score of the gossip failure detector, from 0 (healthy) to 8 (worst).",
+    "moot_gossip_health": "This node's own health as estimated by its gossip failure detector, from 0 (healthy) to 8 (worst).",
     "moot_client_streams": "Open client streams, including the node's internal streams.",
-    "moot_client_streams_used_ratio": "Largest fraction of principal_streams_max that any principal is using on this node.",
+    "moot_client_streams_used_ratio": (
+        "Open streams of the principal that has the most on this node, as a fraction of the setting principal_streams_max."
+    ),
     "moot_watches": "Watched views in the shards that this node leads.",
     "moot_documents_in_memory": "Documents loaded in memory.",
     "moot_documents_parked": "Documents on this node that are waiting for an interrupted command to be aborted or retried.",
-    "moot_cache_bytes": "Memory used by documents, updated about once per second and limited by cache_bytes_max.",
+    "moot_cache_bytes": (
+        "Memory used by cached documents, which the setting cache_bytes_max limits. Measured about once per second."
+    ),
     "moot_disk_free_bytes": "Free space on the disk that holds the data directory.",
     "moot_disk_free_bytes_min": "Free disk space below which the node rejects commands.",
     "moot_memory_bytes": "Resident memory of the process.",
@@ -64,18 +69,23 @@ GAUGES: Final[Mapping[str, str]] = {
     "moot_archive_lag_seconds": "Age of the oldest command that is not archived yet, across the shards that this node leads.",
     "moot_archive_failing": "1 if this node's uploads to the archive are failing or have stopped, otherwise 0.",
     "moot_archive_shards_cut": (
-        "Shards whose log this node truncated, possibly before it was archived, and that have no newer base backup."
+        "Shards that may have a gap in the archive: this node truncated log entries that may not have been archived, and no "
+        "base backup has been taken since."
     ),
     "moot_archive_shards_without_base": (
-        "Shards that this node leads and that cannot yet be restored to the present from the archive."
+        "Shards that this node leads and whose current state cannot be restored from the archive until a base backup is taken."
     ),
 }
 COUNTERS: Final[Mapping[str, str]] = {
     "moot_commands_applied_total": "Commands applied, counted on both leaders and followers.",
-    "moot_commands_aborted_total": "Runaway commands that this node, as leader, has proposed to abort.",
+    "moot_commands_aborted_total": (
+        "Commands that this node, as leader, has proposed to abort because they used too much time or memory."
+    ),
     "moot_calls_refused_total": "Calls rejected with a retryable error, such as no leader, no quorum or no capacity.",
     "moot_fsyncs_total": "Disk syncs, each of which makes a batch of writes durable.",
-    "moot_event_loop_stalls_total": "Event loop stalls that were long enough to miss messages from peers.",
+    "moot_event_loop_stalls_total": (
+        "Times that the event loop stalled for so long that the node may have missed messages from peers."
+    ),
     "moot_false_suspicions_total": "Times that gossip wrongly suspected this node of having failed.",
     "moot_bulk_sent_bytes_total": "Bytes of snapshots and history sent to other nodes.",
     "moot_archive_gaps_total": (

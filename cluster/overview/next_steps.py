@@ -22,14 +22,19 @@ NEXT_STEPS: Final = {
     "UNKNOWN_SPACE": "deploy it: moot space deploy NAME FILE; moot space list shows the deployed spaces",
     "UNKNOWN_SHARD": "moot shards list shows the existing shards",
     "UNKNOWN_NODE": "moot nodes shows the existing nodes",
-    "INVALID_MOVE": "moot shards list shows the placement, and moot shards show SHARD the changes in progress",
-    "UNDER_MAINTENANCE": "wait, or end it when that node is back: moot node maintenance NODE --end",
+    "INVALID_MOVE": "moot shards list shows the placement; moot shards show SHARD shows the changes in progress",
+    "UNDER_MAINTENANCE": (
+        "wait, or end the other node's maintenance once that node is running again: moot node maintenance NODE --end"
+    ),
     "NODE_DOWN": "check moot status; if the node only appears to be down, pass --force",
-    "NODE_ALIVE": "omit live nodes; if one just died, wait until all nodes in `moot nodes --why NODE` report it as dead",
-    "LOSS_INCOMPLETE": "start it to avoid data loss; if it is permanently lost too, add it to --lost",
+    "NODE_ALIVE": (
+        "declare only dead nodes lost; if the node has just died, wait until `moot nodes --why NODE` shows that all nodes "
+        "consider it dead"
+    ),
+    "LOSS_INCOMPLETE": "start the unreachable nodes to avoid data loss; add any that are permanently lost to --lost",
     "QUORUM_STANDS": "to remove a permanently lost node: moot node decommission NODE",
     "NOT_HALTED": "moot shards list --halted shows the halted replicas",
-    "COMMAND_APPLIED": "moot status shows what the halted replicas need",
+    "COMMAND_APPLIED": "moot status shows how to resume the halted replicas",
     "ISOLATION_UNSAFE": "start the nodes that do not answer; or accept the loss: --unsafe",
     "NOTHING_SURVIVES": "start one of the nodes that have a replica: moot shards list",
     "UNKNOWN_DOCUMENT": "create it: moot doc create SPACE/KEY",
@@ -40,9 +45,9 @@ NEXT_STEPS: Final = {
     "UNKNOWN_CHANNEL": "moot space show NAME lists the channels",
     "INVALID_PAYLOAD": "moot space show NAME lists the parameters of each channel",
     "DOCUMENT_EXISTS": "read it: moot doc read SPACE/KEY",
-    "DOCUMENT_DELETED": "moot doc create SPACE/KEY creates a new one in a later epoch",
+    "DOCUMENT_DELETED": "moot doc create SPACE/KEY creates the document again, in a new epoch",
     "DOCUMENT_FROZEN": "reads still work; moot status shows the cause and how to thaw the document",
-    "UNSUPPORTED_PYTHON": "run it on a supported Python; client commands, such as moot status, work on this one",
+    "UNSUPPORTED_PYTHON": "use a supported Python version; client commands, such as moot status, also work on the current one",
     "BALANCE_EXHAUSTED": "an operator can top up the balance: moot space fund SPACE STEPS",
     "INVALID_BUNDLE": "moot space explain CODE has an example",
     "INVALID_PATCH": "moot doc show SPACE/KEY shows the whole state, and --dry-run previews the patch",
@@ -50,23 +55,28 @@ NEXT_STEPS: Final = {
     "BUDGET_EXCEEDED": "moot space errors SPACE shows where the limit was reached",
     "HANDLER_FAILED": "moot space errors SPACE shows the traceback under this error id",
     "PERMISSION_DENIED": "use another principal: --as agent@authority, or another --context",
-    "UNAUTHENTICATED": "a secure cluster requires a token: --context NAME, or on a machine with a node --node-data DIR; "
-    "a plain cluster trusts --as agent@authority, from the same machine",
+    "UNAUTHENTICATED": (
+        "a secure cluster requires a token: pass --context NAME, or --node-data DIR if a node runs on this machine; a plain "
+        "cluster accepts --as agent@authority, but only from the node's own machine"
+    ),
     "TOKEN_EXPIRED": "reconnect with a new token",
     "HISTORY_TRIMMED": "start at a later position, or try another node with --address",
     "STORAGE_FULL": "free up disk space on that node, then retry",
     "OUTCOME_UNKNOWN": "read the current state before you retry",
     "DIRECTORY_IN_USE": "another process is using this directory: stop it first",
     "WRONG_CLUSTER": "give the node an empty data_dir, or the one that belongs to this cluster",
-    "IDENTITY_FENCED": "start it under a new name, in an empty directory; if the old node is gone: moot node decommission",
-    "NODE_REMOVED": "empty its data_dir and start it under a new name, with --join",
+    "IDENTITY_FENCED": (
+        "start the node under a new name, in an empty directory; if the node with the old name is permanently lost, remove "
+        "it: moot node decommission"
+    ),
+    "NODE_REMOVED": "empty the node's data_dir and start the node under a new name, with --join",
     "INVITATION_INVALID": "create a new invitation on any node of the cluster: moot node invite",
-    "CLOCK_SKEWED": "set the clock (NTP) and start it again",
-    "RELEASE_MISMATCH": "start a release that is closer to the cluster's, which moot nodes shows",
-    "LOG_LOST": "its shard's leader replaces that replica; moot shards list --halted shows the progress",
+    "CLOCK_SKEWED": "synchronize the machine's clock, for example with NTP, and start the node again",
+    "RELEASE_MISMATCH": "install a release that is closer to the cluster's release; moot nodes shows the release of each node",
+    "LOG_LOST": "the shard's leader replaces the replica automatically; moot shards list --halted shows the progress",
     "ARCHIVE_DAMAGED": "moot backup verify STORE lists all problems",
     "FOREIGN_ARCHIVE": "repeat the command without --archive; keep the archive, which can still be restored",
-    "STORAGE_DAMAGED": "keep the directory for repair; the other nodes have everything that was acknowledged",
+    "STORAGE_DAMAGED": "keep the data directory for repair; the other nodes have all acknowledged writes",
     "LEADER_OUT_OF_REACH": "retry on one of `gateways`",
     "STALE_CONFIGURATION": "read the shard's configuration again before you retry",
     "STALE_REGISTRY": "read the list of nodes again before you retry",
@@ -74,7 +84,7 @@ NEXT_STEPS: Final = {
     "ASK_CLOSED": "drop the answer",
     "NOT_ARMED": "nothing",
     "CONNECTION_UNCHANGED": "nothing",
-    "KEY_REUSED": "use a new sequence or key for a new command",
+    "KEY_REUSED": "use a new sequence number or idempotency key for a new command",
     "POSITION_REWOUND": "read or watch again without a position",
     "NO_REPLICA": "retry on one of `holders`",
     "NODE_HOLDS": "wait until its replicas are on other nodes: moot node decommission NODE --status",

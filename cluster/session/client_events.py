@@ -45,8 +45,8 @@ OVERLOADED_MS: Final = 8_000
 class Settings:
     """The limits and timeouts of one client.
 
-    window: how many sequence numbers per document may be in use, counted from the oldest unanswered write. It must not exceed
-        the server's `session_window`, or the server evicts replies that are still needed.
+    window: how many writes to one document the client may send, counted from the oldest write that has no reply yet. It must
+        not exceed the server's `session_window`, which is the number of replies that the server stores to answer retries.
     queued_max: how many operations may await a reply. Further operations fail with OVERLOADED.
     documents_max: the number of documents for which the client tracks sequence numbers. Above this, the client forgets the idle
         documents and starts a new session. While many documents are busy, the limit rises to twice the number of busy ones.
@@ -58,10 +58,11 @@ class Settings:
     backoff_min_ms, backoff_max_ms: the bounds of the delay between attempts. The delay doubles, with jitter, and is longer if
         the server requests it.
     watch_credit_bytes: how many bytes of deltas may be in flight or unconsumed per watch. Capped at 4 MiB.
-    lost_reply_ms: a reply that is missing for this long from a live gateway counts as lost, and the client closes the
-        connection. `reply_timeout_ms` applies instead if it is longer.
+    lost_reply_ms: if a gateway is responsive but has not replied to an operation for this long, the client considers the reply
+        lost and closes the connection. `reply_timeout_ms` applies instead if it is longer.
     overloaded_ms: how long to retry an operation while the cluster is overloaded, before it fails with OVERLOADED.
-        None means eight seconds, or `operation_timeout_ms` if that is above 30 seconds.
+        With None, the client retries for eight seconds, unless `operation_timeout_ms` is above 30 seconds, in which case it
+        retries until that timeout.
     """
 
     window: int = 1000

@@ -220,9 +220,10 @@ class Reply(Struct, array_like=True, gc=False):
 class Counted(Struct, frozen=True):
     """The result of an aggregate query over all documents of a space.
 
-    complete: whether every document has been upgraded to the newest code that applies to it.
+    complete: whether every document has been upgraded to the newest code that was deployed for it.
     documents: the number of documents included.
-    left_out: the number of documents excluded because their code has no such export, or because the export failed.
+    left_out: the number of documents excluded because their code does not have the export that the aggregate reads, or because
+        the export failed.
     value: the measures, by name.
     """
 
@@ -250,7 +251,7 @@ class Found(Struct, frozen=True):
 class FeedChange(NamedTuple):
     """One change in a feed: the value that a document currently exports to the aggregate.
 
-    value: None if the document was deleted or no longer contributes to the aggregate.
+    value: the exported value, or None if the document was deleted or no longer contributes to the aggregate.
     after: a token that resumes the feed after this change. The resumed feed may repeat a few earlier changes.
     """
 

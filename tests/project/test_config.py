@@ -219,7 +219,7 @@ def test_number_from_the_environment_must_be_plain_digits(value: str) -> None:
 
 
 def test_unknown_name_in_the_file_is_refused_with_the_nearest_known_one(tmp_path: Path) -> None:
-    with pytest.raises(ConfigurationInvalid, match="did you mean election_timeout_ms"):
+    with pytest.raises(ConfigurationInvalid, match=r"^unknown setting election_timeout .*did you mean election_timeout_ms"):
         load(write(tmp_path, 'node_id = "n1"\ndata_dir = "d"\nelection_timeout = 5\n'))
 
 

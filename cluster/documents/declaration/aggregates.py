@@ -90,9 +90,11 @@ class DeclaredIndex:
 
 
 class _Measures:
-    """The values that an Aggregate computes. `by` names a field of the exported record, and is omitted for a scalar export.
-    Documents in which that field is None are skipped. A non-public field requires `disclose=True`, because repeated queries
-    reveal individual values.
+    """Declares a measure, which is one value that an Aggregate computes from the documents' exports.
+
+    `by` names the field of the exported record to measure. Omit it if the export is a single value instead of a record.
+    Documents in which the field is None are skipped. To measure a field that is not public, pass `disclose=True`: this
+    acknowledges that a client can infer individual values by repeating the query.
     """
 
     __slots__ = ()
@@ -102,26 +104,28 @@ class _Measures:
         return Declared("count")
 
     def sum(self, by: str = "", *, disclose: bool = False) -> Declared:
-        """The exact sum of an `int` or `Decimal`."""
+        """The exact sum of an `int` or `Decimal` field."""
         return Declared("sum", _name(by), disclose=_disclosed(disclose))
 
     def min(self, by: str = "", *, disclose: bool = False) -> Declared:
-        """The lowest number, string, date or time."""
+        """The lowest value of a field that is a number, string, date or time."""
         return Declared("min", _name(by), 1, True, disclose=_disclosed(disclose))
 
     def max(self, by: str = "", *, disclose: bool = False) -> Declared:
-        """The highest number, string, date or time."""
+        """The highest value of a field that is a number, string, date or time."""
         return Declared("max", _name(by), 1, disclose=_disclosed(disclose))
 
     def top(self, most: int, *, by: str = "", lowest: bool = False, disclose: bool = False) -> Declared:
-        """The keys and public exported fields of the `most` highest or lowest documents, at most 1,000."""
+        """The documents with the highest values of the field `by`, or with the lowest values if `lowest` is true. `most` is the
+        number of documents, up to 1,000. The result has each document's key and the public fields of its export.
+        """
         check_option("most", most, type(most) is int and 1 <= most <= TOP_MAX, f"a number from 1 to {TOP_MAX}")
         check_option("lowest", lowest, type(lowest) is bool, "True or False")
         return Declared("top", _name(by), most, lowest, disclose=_disclosed(disclose))
 
     def group(self, by: str, of: Declared | None = None, *, disclose: bool = False) -> Declared:
-        """The count, or the measure `of`, for each value of a string, number, Principal or Enum field. The result is None above
-        4,096 groups.
+        """Groups the documents by the field `by`, and computes the measure `of` for each group. The default measure is the
+        count. The field must be a string, number, Principal or Enum. If there are more than 4,096 groups, the result is None.
 
         Example: `measure.group("winner", measure.sum("points"))`.
         """
@@ -130,10 +134,11 @@ class _Measures:
         return Declared("group", _name(by), of=of, disclose=_disclosed(disclose))
 
     def index(self, *by: str, of: str = "") -> DeclaredIndex:
-        """The documents ordered by these public fields and then by key. `of` restricts results to documents that name the
-        caller in that field.
+        """A list of the documents, sorted by the fields `by` and then by document key. The fields must be public.
 
-        The field of `of` is a Principal, or a list or set of them. `client.find` reads the index page by page.
+        Clients read the list page by page with `client.find`.
+        of: the name of a field that holds a Principal, or a list or set of principals. If it is given, a client finds only the
+        documents that have the client's principal in that field.
         """
         named = all(type(name) is str and name != "" for name in by)
         check_option("by", by, named, 'names of fields of the exported record: "closed", "cents"')
@@ -155,7 +160,8 @@ measure: Final = _Measures()
 
 
 class Aggregate:
-    """The base class of aggregates over an export of all documents: `class Leaderboard(Aggregate, source=Game.result)`.
+    """The base class of aggregates. In `class Leaderboard(Aggregate, source=Game.result)`, `source` is a `@read.export` method,
+    and the aggregate combines its results from all documents of the space.
 
     A document whose export is None is skipped. `gate` controls who may query the aggregate: `gate = anyone`, or a `@read.gate`
     that takes (self, who: Principal). Every other attribute is a `measure`.

@@ -108,28 +108,31 @@ def _routed(mark: Mark) -> Callable[[F], F]:
 
 
 class _On:
-    """Decorators for handlers, which may write. Several can be stacked on one method."""
+    """Decorators that declare handlers, the methods that may modify the state. One method can have several of them."""
 
     __slots__ = ()
 
     def construct(self, handler: F) -> F:
-        """Initializes a new document from the creation's parameters, or refuses to create it."""
+        """Declares the constructor, which initializes a new document from the parameters of the create request. If it raises a
+        refusal, the document is not created.
+        """
         return marked(handler, Mark("construct"))
 
     def delete(self, handler: P) -> P:
         """Decides whether the sender may delete the document: `(self, ctx) -> bool`.
 
-        It runs after the gate. Without it, deletion is denied.
+        The handler runs after the gate has admitted the sender. If a class has no such handler, deletion is denied.
         """
         return marked(handler, Mark("delete"))
 
     def upgrade(self, *, since: int, record: type[Record] | None = None) -> Callable[[F], F]:
-        """Migrates a document or record from version `since`: `(self, ctx)` or `(self, ctx, before: Before)`.
+        """Declares an upgrade hook, which migrates the state from schema version `since` to the current version: `(self, ctx)`
+        or `(self, ctx, before: Before)`.
 
-        The hook must set every field that has no value from the old version. With several of these decorators it handles
-        several versions, and runs once per document.
-        record: a Record class. The hook then receives each old record as `before` and returns the new one. Record hooks run
-        before the document's hook.
+        The hook must set every field that gets no value from the old version. A hook with several of these decorators handles
+        several old versions, but still runs only once per document.
+        record: a Record class, if the hook migrates the records of that class instead of the document. The hook then receives
+        each old record as `before` and returns the new one. Hooks for records run before the hook for the document.
         """
 
         check_option("since", since, type(since) is int, "the version that the hook starts from, such as since=1")
@@ -150,7 +153,7 @@ class _On:
     def message(self, handler: Any = None, /, *, allow: Callable[..., bool] | None = None) -> Any:
         """Handles a message from a client: `(self, ctx, ...)`.
 
-        allow: a policy that is checked after the gate.
+        allow: a policy that decides who may call the handler. It is checked after the gate.
         """
         if handler is not None:
             return marked(handler, Mark("message"))
@@ -164,7 +167,7 @@ class _On:
     def alarm(self, handler: F) -> F:
         """Handles an alarm: `(self, ctx, ...)`.
 
-        `ctx.after`, `ctx.at` and `ctx.every` schedule it. Clients cannot call it.
+        Schedule the alarm with `ctx.after`, `ctx.at` or `ctx.every`. Clients cannot call the handler.
         """
         return marked(handler, Mark("alarm"))
 
@@ -176,9 +179,10 @@ class _On:
         return marked(handler, Mark("answer"))
 
     def link(self, linked: object) -> Callable[[F], F]:
-        """Runs when the given link is updated: `(self, ctx)`. The update is kept even if the handler fails.
+        """Runs when the link `linked` receives a new value: `(self, ctx)`. The link keeps that value even if the handler fails.
 
-        `ctx.cause` is the key of the source document. A document with such a handler receives updates even while it is idle.
+        `ctx.cause` is the key of the document that exports the value. A document with such a handler receives updates even
+        while it is idle.
         """
 
         def decorate(function: F) -> F:
@@ -189,15 +193,17 @@ class _On:
     def connect(self, handler: F) -> F:
         """Runs when a watch opens: `(self, ctx)`.
 
-        It runs once per connection, after the gate. `ctx.sender` is the principal and `ctx.cause` the connection's name. If the
-        handler refuses or fails, the watch ends with the same error and nothing is written.
+        The handler runs once per connection, after the gate has admitted the viewer. `ctx.sender` is the viewer, and
+        `ctx.cause` is a name that identifies the connection. If the handler refuses or fails, its changes are rolled back and
+        the watch ends with the handler's error.
         """
         return marked(handler, Mark("connect"))
 
     def disconnect(self, handler: F) -> F:
         """Runs when a watch ends: `(self, ctx)`.
 
-        It runs once per connection, whatever the cause. The connection is removed even if the handler fails.
+        The handler runs once per connection, regardless of why the watch ended. The document records the connection as closed
+        even if the handler fails.
         """
         return marked(handler, Mark("disconnect"))
 
@@ -210,45 +216,50 @@ class _On:
     ) -> Callable[[F], F]:
         """Handles an HTTP request as a command: `(self, ctx, request: Request) -> Response`.
 
-        path: relative to the document's URL, such as `"/posts/{number}"`. Names in braces are further str or int parameters.
-        allow: a policy that is checked after the gate.
-        The handler may also return a str (text), None (204), or any state value (JSON).
+        path: the path relative to the document's URL, such as `"/posts/{number}"`. Each name in braces is passed to the handler
+        as an additional parameter of type str or int.
+        allow: a policy that decides who may call the handler. It is checked after the gate.
+
+
+        Instead of a Response, the handler may return a str, which is sent as text, or a value of another state type, which is
+        sent as JSON. None produces status 204.
         """
         _check_policy("allow", allow)
         return _routed(Mark("write-http", allow, method=method, path=path))
 
 
 class _Read:
-    """Decorators for read-only methods. Several can be stacked on one method."""
+    """Decorators that declare read-only methods. One method can have several of them."""
 
     __slots__ = ()
 
     def gate(self, function: P) -> P:
-        """Decides who may connect, read and send: `(self, who) -> bool`.
+        """Decides who may watch the document, read it and send it messages: `(self, who) -> bool`.
 
-        An error denies access.
+        If the method raises an exception, access is denied.
         """
         return marked(function, Mark("gate"))
 
     def listing(self, function: P) -> P:
         """Decides who may list the keys of the space: `(self, who) -> bool`.
 
-        It can read only `who`. `listing = anyone` admits all principals. By default, only the space's owners and operators may
-        list.
+        The method cannot read any document's state, so it must decide from `who` alone. `listing = anyone` admits all
+        principals. By default, only operators and the space's owners may list the keys.
         """
         return marked(function, Mark("listing"))
 
     def policy(self, function: P) -> P:
-        """Declares an access rule: `(self, who)`, or `(self, row, who)` for table rows.
+        """Declares a policy, which returns whether the principal `who` has access: `(self, who)`, or `(self, row, who)` for
+        table rows.
 
-        An error denies access.
+        If the method raises an exception, access is denied.
         """
         return marked(function, Mark("policy"))
 
     def view(self, function: F) -> F:
-        """Adds a computed value to the view: `(self, ...)`, or `(self, who, ...)` per viewer.
+        """Adds the method's result to the view: `(self, ...)`, or `(self, who, ...)` to compute a result for each viewer.
 
-        The value has the method's name. Viewers supply the other parameters when they read or watch.
+        The result appears under the method's name. Viewers supply the arguments, other than `who`, when they read or watch.
         """
         return marked(function, Mark("view"))
 
@@ -259,10 +270,12 @@ class _Read:
     def export(self, /, *, to: Callable[..., bool]) -> Callable[[F], F]: ...
 
     def export(self, function: Any = None, /, *, to: Callable[..., bool] | None = None) -> Any:
-        """Publishes a value of at most 64 KiB to other documents: `(self) -> T`. Clients see it only through an `Aggregate`.
+        """Publishes the method's result, of at most 64 KiB, to other documents: `(self) -> T`. Clients cannot read the result
+        directly, but they can query an `Aggregate` over it.
 
-        to: a policy `(self, who)` that is checked for each linking document, where `who` is `document:SPACE/KEY@moot`. By
-        default all documents receive the value or, if the space has owners, those of spaces with an owner in common.
+        to: a policy `(self, who)` that decides which documents may link to the value. `who` is the linking document, as
+        `document:SPACE/KEY@moot`. Without a policy, any document may link to the value, unless the exporting space has owners.
+        In that case, the linking document's space must have one of those owners too.
         """
         if function is not None:
             return marked(function, Mark("export"))
@@ -274,22 +287,22 @@ class _Read:
         return decorate
 
     def http(self, path: str, *, allow: Callable[..., bool] | None = None) -> Callable[[F], F]:
-        """Handles GET and HEAD: `(self, who: Principal, request: Request) -> Response`.
+        """Handles HTTP GET and HEAD requests: `(self, who: Principal, request: Request) -> Response`.
 
-        `who` and `request` are optional. Paths, results and `allow` work as in `on.http`.
+        The method may omit the parameters `who` and `request`. Paths, results and `allow` work as in `on.http`.
         """
         _check_policy("allow", allow)
         return _routed(Mark("read-http", allow, method="GET", path=path))
 
 
 class _Field:
-    """Declares a field and its visibility.
+    """Declares a field of a document or record, and who may see it.
 
-    key: the row field that names the rows of a Table.
-    index: the row fields by which a Table is indexed.
-    window: the rows of a Table that viewers receive, such as `latest(50)`.
-    add: the policy for clients that increment a Tally.
-    was: the field's name in the previous version.
+    key: for a Table, the field of its rows that serves as the primary key.
+    index: for a Table, the fields of its rows that have a secondary index.
+    window: for a Table, the range of rows that viewers receive, such as `latest(50)`.
+    add: for a Tally, the policy that decides which clients may increment it.
+    was: for a renamed field, its name in the previous version of the schema.
     """
 
     __slots__ = ()
@@ -318,7 +331,7 @@ class _Field:
     ) -> Any:
         """A field that no viewer sees.
 
-        Views may show values that are computed from it.
+        A `@read.view` method can still show values that are computed from the field.
         """
         return _options(default, "private", key, index, None, add, was)
 
@@ -335,7 +348,8 @@ class _Field:
     ) -> Any:
         """A field that viewers see if the policy admits them.
 
-        A table's policy may take `(self, row, who)` to decide per row. In a Record, the policy is the record's: `(self, who)`.
+        The policy of a table may take `(self, row, who)` to decide for each row. For a field of a Record, the policy is a
+        method `(self, who)` of that record.
         """
         form = "the name of a @read.policy that is defined above"
         check_option("policy", policy, inspect.isfunction(policy), form)
@@ -416,10 +430,13 @@ def _named_by(cls: type[Document], name: str, function: FunctionType) -> Functio
 class Document(metaclass=DocumentType):
     """The base class of document types. Only the runtime creates instances. A subclass accepts these class keywords:
 
-    version: the version of the state's schema, from 1.
-    on_missing: "create" creates a document on the first read, watch or message, if the constructor and gate allow it.
-    space: the space in which links find this class. Defaults to the class name in lower case.
-    page: a file such as "static/index.html". It and all of `static/` are public at every key; the gate protects only data.
+    version: the version number of the state's schema, starting at 1.
+    on_missing: if "create", the first read, watch or message for a key that does not exist creates the document, provided that
+    the constructor and the gate allow it.
+    space: the name of the space in which this class is deployed. Other documents use it to link or send to this class. Defaults
+    to the class name in lower case.
+    page: the web page that is served at the URL of each document, such as "static/index.html". Any client can fetch this file
+    and all files in `static/`, because the gate protects only the document's data.
     """
 
     __slots__ = ("_moot_root",)
@@ -444,15 +461,18 @@ class Document(metaclass=DocumentType):
         history: str | None = None,
         **parameters: Any,
     ) -> Simulation:
-        """Start a document in an in-process test cluster. `by` is the creator (None skips creation), `key` defaults to
-        "document", and `parameters` go to the constructor.
+        """Start an in-process test cluster, and create a document of this class in it.
 
-        now: the start time. Time advances only when the test advances it. A history continues from its end unless `now` is
-        later.
+        by: the principal that creates the document. With None, the document is not created.
+        key: the document's key. Defaults to "document".
+        parameters: the arguments for the document's constructor.
+        now: the initial simulated time, which advances only when the test advances it. With `history`, the simulation starts at
+        the time when that history ends, or at `now` if that is later.
         seed: the seed of all randomness.
         settings: the settings of the space.
-        history: a file from `moot doc fork` to continue from. It also supplies the default key.
-        Raises InvalidBundle if the class cannot be deployed, or the constructor's error. See cluster.simulate.
+        history: a file with a document's history, written by `moot doc fork`. The simulated document continues from the end of
+        that history, and has the original document's key by default.
+        Raises InvalidBundle if the class cannot be deployed. An error of the constructor propagates. See `moot.simulate`.
         """
         if METER.runs and METER.semantics >= 4:
             raise TypeError("simulate is only for tests and cannot be called from document code")
@@ -499,10 +519,11 @@ else:
 
 
 class Before(_Anything):  # type: ignore[misc]  # typed as Any, so that `replace` accepts it as a record
-    """The old fields of a document or record, read-only, in an upgrade hook.
+    """A read-only argument of an upgrade hook, which holds the fields that a document or record had before the upgrade.
 
-    Records, named tuples, frozen classes and Enum members are instances of the new class if it still has all their fields. In a
-    record hook, `dataclasses.replace(before, ...)` builds the new record.
+    An old record, named tuple, immutable object or Enum member appears as an instance of the new version of its class, provided
+    that the new version still has all the old fields. In a hook that migrates records, `dataclasses.replace(before, ...)`
+    builds the new record.
 
     When several hooks run in one command, a later hook sees the earlier hooks' changes to fields that the document still has.
     """

@@ -58,14 +58,18 @@ class Link:
 
 
 def link(export: Callable[[Any], T], *, key: Callable[[Any], str | Principal | None]) -> Maybe[T]:
-    """The last received export of another document, as a Maybe: `card = link(Profile.card, key=lambda self: self.host)`. `key`
-    returns a string or Principal; None or "" selects no document.
+    """Declares a link to another document's export: `card = link(Profile.card, key=lambda self: self.host)`.
+
+    Reading the attribute returns a Maybe with the most recently received value. The function `key` returns the other document's
+    key, as a string or Principal. If it returns None or "", no document is linked.
     """
     return Link(export, key, many=False)  # type: ignore[return-value]  # until the class is read
 
 
 def links(export: Callable[[Any], T], *, keys: Callable[[Any], Iterable[str | Principal]]) -> dict[str, Maybe[T]]:
-    """Links to at most 256 documents, with one Maybe per key: `cards = links(Profile.card, keys=lambda self: self.members)`."""
+    """Declares links to the same export of up to 256 documents: `cards = links(Profile.card, keys=lambda self: self.members)`.
+    Reading the attribute returns a dictionary with a Maybe for each key.
+    """
     return Link(export, keys, many=True)  # type: ignore[return-value]
 
 

@@ -36,7 +36,9 @@ _DEPTH_MAX: Final = 8
 
 
 class Presence(Generic[T]):
-    """A field that holds one Record per connection. Clients write and see it; handlers cannot read it."""
+    """A field for transient data such as cursor positions, which holds one Record per connection. Each client sets its own
+    record and sees those of other clients. Handlers cannot read the field.
+    """
 
     __slots__ = ()
 

@@ -100,7 +100,8 @@ _DIFFERING: Final = (
         "randomness",
         "`random`, `secrets`",
         "`ctx.random`, `ctx.new_id()`",
-        "Replicas must draw the same values. Both alternatives derive from the command's seed, which clients cannot guess.",
+        "Replicas must draw the same values. `ctx.random` and `ctx.new_id()` use a seed that is logged with the command and "
+        "that clients cannot guess.",
         _stage("self.notes.append(str(random.random()))", top="import random"),
         _stage("self.notes.append(str(ctx.random.below(6)))"),
     ),
@@ -115,7 +116,7 @@ _DIFFERING: Final = (
     Explanation(
         "hash",
         "`hash(value)` outside `__hash__`",
-        "the value itself as a key",
+        "the value itself, for example as a dictionary key",
         "The hash of a string differs between processes.",
         _stage("self.notes.append(str(hash('a')))"),
         _stage("self.notes.append('a')"),
@@ -123,7 +124,7 @@ _DIFFERING: Final = (
     Explanation(
         "platform",
         "The machine's locale, time zone and Unicode tables",
-        "UTC, or an offset from the client; `f'{ctx.now:%H:%M}'`",
+        "UTC, or a UTC offset that the client sends; format times as in `f'{ctx.now:%H:%M}'`",
         "Replicas run on machines whose settings and tables differ.",
         _stage("self.notes.append(str(ctx.now.astimezone()))"),
         _stage("self.notes.append(f'{ctx.now:%A, %H:%M}')"),
@@ -139,7 +140,7 @@ _DIFFERING: Final = (
     Explanation(
         "input-output",
         "Files, sockets, processes, logging",
-        "a message, or `ctx.ask`",
+        "a message that carries the input, or `ctx.ask` to have a worker perform the I/O",
         "A handler runs on every replica and in every replay, so its side effects would be repeated.",
         _stage("self.notes.append(open('notes.txt').read())"),
         _class(
@@ -150,8 +151,8 @@ _DIFFERING: Final = (
     Explanation(
         "secrets",
         "`hmac`",
-        "a proxy that verifies signatures",
-        "The secret would be stored on every replica and in every log.",
+        "a proxy in front of Moot that verifies the signatures",
+        "The HMAC key would be stored on every replica and in every log.",
         "import hmac\n\n"
         + _class(
             "gate = anyone\n\npaid: bool = field.public(False)\n\n"
@@ -183,7 +184,8 @@ _DIFFERING: Final = (
         "flow",
         "An `await` at which a flow cannot be resumed",
         "the form that the error suggests",
-        "A waiting flow is stored as the name of its `await` and its live variables. New code must recognize both.",
+        "A waiting flow is stored as the name of its `await` and the variables that it still needs. A later version of the "
+        "code must be able to resume the flow from these.",
         _waiting("ctx.sleep(timedelta(days=1))"),
         _waiting("await ctx.sleep(timedelta(days=1))"),
     ),
@@ -191,8 +193,8 @@ _DIFFERING: Final = (
 _PYTHON: Final = (
     Explanation(
         "import",
-        "Unlisted modules, and `import *`",
-        "a copy in the bundle, and explicit names",
+        "Modules that the API reference does not list, and `import *`",
+        "a copy of the module in the bundle; an explicit list of names instead of `*`",
         "Only deterministic modules without side effects can be imported.",
         _stage("self.notes.append(json.dumps({}))", top="import json"),
         _stage("self.notes.append('{}')"),
@@ -207,7 +209,7 @@ _PYTHON: Final = (
     ),
     Explanation(
         "builtin",
-        "Unlisted built-ins, such as `KeyboardInterrupt`",
+        "Built-ins that the API reference does not list, such as `KeyboardInterrupt`",
         "a listed built-in",
         "Some built-ins terminate the process or have no meaning in a document.",
         _stage("raise KeyboardInterrupt"),
@@ -216,7 +218,7 @@ _PYTHON: Final = (
     Explanation(
         "reflection",
         "Reflection, such as `getattr`, `eval` and `vars`",
-        "the literal attribute or type",
+        "the name of the attribute or type, written out in the source",
         "Names that are computed at run time would bypass the static checks.",
         _stage("getattr(self, 'notes').clear()"),
         _stage("self.notes.clear()"),
@@ -239,7 +241,7 @@ _PYTHON: Final = (
     ),
     Explanation(
         "private-name",
-        "Private names from outside the bundle",
+        "Names with a leading underscore that the bundle does not define",
         "a public name",
         "These names are internal to the runtime and may change.",
         _stage("self.notes.append(str(ctx._seed))"),
@@ -271,8 +273,8 @@ _PYTHON: Final = (
     ),
     Explanation(
         "pattern",
-        "A built-in type's method in a `case` pattern",
-        "the attribute in the body of the case",
+        "A `case` pattern that captures a method of a built-in type",
+        "a call of the method in the body of the `case`",
         "Calls of these methods are metered, and a pattern would capture the unmetered method.",
         _stage("match 'x':\n    case str(join=join):\n        pass"),
         _stage("match 'x':\n    case str():\n        pass"),
@@ -303,7 +305,7 @@ _PYTHON: Final = (
     ),
     Explanation(
         "generator",
-        "`yield` in a handler, or with a `finally`",
+        "`yield` in a handler, or in a `try` that has a `finally`",
         "a list, or `yield` outside the `try`",
         "An abandoned generator runs its `finally` blocks when it is collected, at a different time on each node.",
         _stage(
@@ -315,7 +317,7 @@ _PYTHON: Final = (
         "bare-except",
         "`except:`",
         "`except Exception:`",
-        "A bare `except` would catch the error for an exhausted budget. `except Exception` does not.",
+        "A bare `except` would catch the error that stops a command when it runs out of steps. `except Exception` does not.",
         _stage("try:\n    self.notes.pop()\nexcept:\n    pass"),
         _stage("try:\n    self.notes.pop()\nexcept IndexError:\n    pass"),
     ),
@@ -323,7 +325,8 @@ _PYTHON: Final = (
         "finally",
         "`return`, `break` or `continue` in a `finally`",
         "the same statement after the block",
-        "Jumping out of a `finally` block discards the exception, even a refusal or an exhausted budget.",
+        "Jumping out of a `finally` block discards the exception, even a refusal or the error that stops a command when it "
+        "runs out of steps.",
         _stage("for note in self.notes:\n    try:\n        self.notes.remove(note)\n    finally:\n        break"),
         _stage("for note in self.notes:\n    self.notes.remove(note)\n    break"),
     ),
@@ -373,7 +376,7 @@ _MODULES: Final = (
         "module-mutable",
         "Mutating a module-level object",
         "a field, or a copy",
-        "All documents share the module, so its containers are constants that only decorators may populate.",
+        "All documents share the module, so its lists, dictionaries and sets are constants. Only decorators may add to them.",
         _stage("SEEN.append('a')", top="SEEN = ['b']"),
         _stage("self.notes = [*SEEN, 'a']", top="SEEN = ['b']"),
     ),
@@ -404,7 +407,7 @@ _MODULES: Final = (
     Explanation(
         "entry",
         "A bundle without exactly one document class",
-        "`FILE.py:Class`",
+        "one document class, or `FILE.py:Class` on the command line to select one",
         "All documents of a space have the same class.",
         "class Note(Record):\n    text: str\n",
         _class("gate = anyone"),
@@ -412,7 +415,7 @@ _MODULES: Final = (
     Explanation(
         "manifest",
         "An invalid `document.json`",
-        "the documented members",
+        "only the members that the manifest format defines",
         "The manifest declares the state and handlers of a WebAssembly document.",
     ),
     Explanation(
@@ -458,7 +461,7 @@ _CLASSES: Final = (
     ),
     Explanation(
         "decorators",
-        "Mixing `on` and `read`, or hiding them with another decorator",
+        "A function with both an `on` and a `read` decorator, or another decorator that hides one of these",
         "two functions, or another decorator order",
         "Decorators can be stacked, but a function is either read-only or a handler.",
         _class("gate = anyone\n\n@read.view\n@on.message\ndef total(self, ctx: Command) -> int:\n    return 1"),
@@ -519,9 +522,9 @@ _CLASSES: Final = (
     ),
     Explanation(
         "policy",
-        "An undecorated function that is used as a policy or overrides one",
+        "A function without `@read.policy` that is used as a policy or overrides a policy",
         "`@read.policy`",
-        "A policy decides who may see a value, so it must be read-only.",
+        "A policy decides who may see a value, so it must be declared read-only.",
         _class(
             "gate = anyone\n\ndef everybody(self, who: Principal) -> bool:\n    return True\n\n"
             "notes: list[str] = field.visible(everybody)"
@@ -554,7 +557,7 @@ _CLASSES: Final = (
         "reserved-name",
         "Attributes named `on`, `read` or `field`",
         "another name",
-        "They would shadow Moot's namespaces in the rest of the class body.",
+        "They would shadow Moot's own `on`, `read` and `field` in the rest of the class body.",
         _class("gate = anyone\n\n@on.message\ndef read(self, ctx: Command) -> None:\n    pass"),
         _class("gate = anyone\n\n@on.message\ndef look(self, ctx: Command) -> None:\n    pass"),
     ),
@@ -587,7 +590,7 @@ _STATE: Final = (
     Explanation(
         "stored-twice",
         "One object stored in two places",
-        "its key in one place, or `copy.deepcopy`",
+        "the object in one place and its key in the other, or a `copy.deepcopy`",
         "The state is a tree. Two references to one object would become independent copies after the handler.",
         "class Player(Record):\n    name: str\n    hp: int = 9\n\n"
         + _class(
@@ -604,7 +607,7 @@ _STATE: Final = (
     ),
     Explanation(
         "subclass",
-        "A subclass instance in a field of its base record class",
+        "An instance of a Record subclass in a field that is declared with the base class",
         "one class, with an Enum for the kind",
         "A field holds records of exactly one class, so that every reader knows their schema.",
         "class Shape(Record):\n    x: int\n\nclass Circle(Shape):\n    radius: int = 1\n\n"
@@ -623,10 +626,13 @@ _STATE: Final = (
     ),
     Explanation(
         "privacy",
-        "A visibility marker that would be ignored, or visible rows with a private key",
-        "`pin: int = field.private()`; another key, or no key and an index",
-        "A marker is valid only as the value of a Document or Record field, and a record that redeclares a hidden field must "
-        "repeat it. Viewers of a table's rows also see their keys, even in a result.",
+        "A visibility marker, such as `field.private()`, where it would have no effect; or a visible table whose key field "
+        "is private",
+        "the marker as a field's value, as in `pin: int = field.private()`; for the table, a public key field, or `index=` "
+        "instead of `key=`",
+        "A marker is valid only as the value of a Document or Record field, and a record that redeclares a hidden field "
+        "must repeat the marker. A client that sees a table's rows also sees their keys, even if the table is a handler's "
+        "result.",
         "class Vote(Record):\n    who: str = field.private()\n    choice: str = field.public()\n\n"
         + _class("gate = anyone\n\nvotes: Table[Vote] = field.public(key='who')"),
         "class Vote(Record):\n    who: str = field.private()\n    choice: str = field.public()\n\n"
@@ -636,7 +642,8 @@ _STATE: Final = (
         "blob",
         "A `Blob` parameter of an alarm or view",
         "its `hash`",
-        "Only fields retain the bytes of a file, and these arguments are not stored in a field.",
+        "A file's bytes are retained only while a field holds the Blob, and the arguments of alarms and views are not "
+        "stored in a field.",
         "from datetime import timedelta\n\n"
         + _class(
             "gate = anyone\n\n@on.message\ndef hang(self, ctx: Command, picture: Blob) -> None:\n"
@@ -696,7 +703,7 @@ _OTHERS: Final = (
     ),
     Explanation(
         "aggregate",
-        "A measure over an unexported field or an unsuitable type",
+        "A measure over a field that is not exported, or whose type the measure does not support",
         "a field of the export",
         "An aggregate reads only exported fields. Sums are exact, so they require `int` or `Decimal`.",
         _SCORED + _aggregate("total = measure.sum('player')"),
@@ -706,7 +713,7 @@ _OTHERS: Final = (
 _VERSIONS: Final = (
     Explanation(
         "upgrade",
-        "A schema change that needs a hook or would lose data",
+        "A schema change that would lose data, or that needs an upgrade hook and has none",
         "a default, `was=`, or an `@on.upgrade` hook",
         "Existing documents receive the new code, so it must define how their state is migrated.",
         _VERSION.format(2) + "    price: float = field.public(0.0)\n",
@@ -716,9 +723,9 @@ _VERSIONS: Final = (
     ),
     Explanation(
         "version",
-        "Changed fields without a version increase, or a lower version",
+        "Changed fields with an unchanged `version`, or a `version` that is lower than the deployed one",
         "a higher `version=`; in TypeScript, `document({ version: 2, ... })`",
-        "Hooks name their source version, so each version must have exactly one schema.",
+        "An upgrade hook names the version that it migrates from, so each version must have exactly one schema.",
         _VERSION.format(1) + "    name: str = field.public('')\n    stars: int = field.public(0)\n",
         _VERSION.format(2) + "    name: str = field.public('')\n    stars: int = field.public(0)\n",
         deployed=_VERSION.format(1) + "    name: str = field.public('')\n",
@@ -735,7 +742,7 @@ _VERSIONS: Final = (
     Explanation(
         "armed",
         "Removing a handler that a pending alarm or ask needs",
-        "the old handler, until nothing is pending",
+        "the old handler, kept until no pending alarm or ask needs it",
         "The alarm would fire without a handler.",
         _ARMED.format("chime") + _ALARM.format("chime"),
         _ARMED.format("chime") + _ALARM.format("chime") + _ALARM.format("ring"),
@@ -759,16 +766,17 @@ def page() -> str:
     lines = [
         "# Deployment checks",
         "",
-        "`moot space deploy` checks the whole bundle. If a check fails, it changes nothing and prints every violation:",
-        "its code, file, line and suggested fix. `moot space explain CODE` gives a rule's rationale and an example. Most rules",
-        "exist because every replica and every replay must produce the same bytes.",
+        "`moot space deploy` checks the whole bundle against the rules on this page. If the bundle violates a rule, nothing is",
+        "deployed, and the CLI prints each violation with the rule's diagnostic code, the file, the line and a suggested fix.",
+        "`moot space explain CODE` shows an example for a diagnostic code. Most rules exist because a command must produce",
+        "exactly the same result on every replica and in every replay.",
         "",
         "See also the [available modules and built-ins](reference.md#standard-library-and-built-ins), the",
         "[state types](state.md#types), the [WebAssembly manifest](wasm.md#the-manifest), and [versioning](versions.md).",
     ]
     for title, group in GROUPS.items():
-        lines += ["", f"## {title}", "", "| Code | Rejected | Write instead |", "|---|---|---|"]
-        lines += [f"| `{each.code}` | {each.refused} | {each.instead} |" for each in group]
+        lines += ["", f"## {title}", "", "| Code | Rejected | Why | Write instead |", "|---|---|---|---|"]
+        lines += [f"| `{each.code}` | {each.refused} | {each.why} | {each.instead} |" for each in group]
     return "\n".join(lines) + "\n"
 
 

@@ -1,4 +1,4 @@
-"""Generates docs/authoring/reference.md: the signature and docstring summary of every name that an author can import.
+"""Generates docs/authoring/reference.md: the signature and docstring of every name that an author can import.
 
 A test compares `page()` with the file, so every name stays documented.
 """
@@ -112,47 +112,59 @@ _SHORTER: Final = {
 PYTHON: Final = (
     "## Differences from CPython",
     "",
-    "Handlers are ordinary Python. Moot's tests run 480 small functions and 24 programs, plus 200 idioms on state containers",
-    "and records, both in CPython and as handlers, and compare results, exceptions and output. Nondeterministic code is",
-    "[rejected at deployment](refusals.md). Accepted code differs from CPython as follows:",
+    "Handlers are ordinary Python. To verify this, Moot's tests run the same code in CPython and as a handler, and compare the",
+    "results, exceptions and output. They cover 480 small functions and 24 programs, plus 200 idioms that use the containers",
+    "and records of a document's state.",
     "",
-    "- The state [cannot contain aliases](state.md#aliasing) when a handler returns.",
-    "- `copy.copy` and `dataclasses.replace` also copy a record's lists and dictionaries.",
-    "- `cached_property` and `functools.cache` keep values for one command. Equal frozen values share a cached property.",
+    "Nondeterministic code is [rejected at deployment](refusals.md). Accepted code differs from CPython as follows:",
+    "",
+    "- When a handler returns, each mutable object [must be stored in only one place](state.md#aliasing) in the state.",
+    "- When `copy.copy` or `dataclasses.replace` copies a record, it also copies the lists and dictionaries in that record.",
+    "- `cached_property` and `functools.cache` keep their values only until the command ends.",
+    "- Immutable objects that are equal, such as instances of a frozen dataclass, share the value of a `cached_property`.",
     "- Sets iterate in insertion order.",
-    "- Default representations omit the memory address: `<Game>`.",
-    "- Exceptions that you raise keep their message. For those that Python raises, `str(error)` is the class name unless all",
-    "  Python versions use the same message, as for `KeyError`, `IndexError` and `int('x')`.",
-    "- Integers are limited to 2**2048 and decimals to 34 digits. `sum` adds floats sequentially, as in Python 3.11.",
-    "- Powers and functions such as `exp` and `sin` are correctly rounded, so the last digit can differ from CPython's.",
+    "- The default `repr` of an object omits the memory address: `<Game>`.",
+    "- If Python itself raises an exception whose message differs between Python versions, `str(error)` is only the class",
+    "  name. Other exceptions keep their message: those that you raise, `KeyError`, `IndexError` and the error of `int('x')`,",
+    "  for example.",
+    "- Integers are limited to `2**2048`, and decimals to 34 digits.",
+    "- `sum` adds floats one by one, as Python 3.11 does, without the compensation for rounding errors of later versions.",
+    "- Powers and functions such as `exp` and `sin` return the float nearest to the exact result. CPython does not guarantee",
+    "  this, so the last digit can differ.",
     "- `isalpha`, `upper` and similar methods recognize only the letters of Unicode 3.2. `repr` shows newer letters unescaped.",
-    "- Built-in types have the attributes of Python 3.11 on every interpreter. `fromisoformat` follows Python 3.13.",
+    "- Whichever Python version a node runs, built-in types have the attributes that they have in Python 3.11, and",
+    "  `fromisoformat` behaves as in Python 3.13.",
 )
 
 
 _SETTINGS: Final = Settings()
 _LIMITS: Final = (
-    ("steps", _SETTINGS.steps_max, "Steps per command or view. In Python, a step is about one statement, call or element"),
-    ("depth", _SETTINGS.call_depth_max, "Nested calls"),
-    ("state", _SETTINGS.state_bytes_max, "Approximate bytes of a document"),
+    (
+        "steps",
+        _SETTINGS.steps_max,
+        "Steps per command or view. In Python, a statement, a call or a processed element costs about one step",
+    ),
+    ("depth", _SETTINGS.call_depth_max, "Depth of nested function calls"),
+    ("state", _SETTINGS.state_bytes_max, "Approximate bytes of a document's state"),
     ("answer", _SETTINGS.answer_bytes_max, "Bytes of a handler's result"),
-    ("alarms", _SETTINGS.alarms_max, "Pending alarms"),
-    ("asks", _SETTINGS.asks_bytes_max, f"Bytes of open asks, including {ASK_BYTES} of overhead each"),
+    ("alarms", _SETTINGS.alarms_max, "Pending alarms per document"),
+    ("asks", _SETTINGS.asks_bytes_max, f"Total bytes of a document's open asks, plus {ASK_BYTES} bytes for each ask"),
     ("request", _SETTINGS.answer_bytes_max, "Bytes of a `ctx.ask` request"),
     ("read", READ_BYTES_MAX, "Approximate bytes of a field that [TypeScript](typescript.md#execution-limits) reads in full"),
-    ("flows", FLOWS_MAX, "Waiting flows"),
+    ("flows", FLOWS_MAX, "Waiting flows per document"),
     ("variables", VARIABLES_BYTES_MAX, "Bytes of a waiting flow's variables"),
     ("links", KEYS_MAX, "Documents per `links` declaration"),
-    ("connections", _SETTINGS.connections_max, "Connections, if the class has `@on.connect` or `@on.disconnect`"),
-    ("outbox", _SETTINGS.outbox_bytes_max, f"Bytes in flight to other documents, including {ITEM_BYTES} per message"),
-    ("events", EVENTS_MAX, f"Events per command, at most {EVENTS_BYTES_MAX // 1024} KiB in total"),
+    ("connections", _SETTINGS.connections_max, "Open watches, if the class has `@on.connect` or `@on.disconnect`"),
+    ("outbox", _SETTINGS.outbox_bytes_max, f"Total bytes of undelivered messages, plus {ITEM_BYTES} bytes for each message"),
+    ("events", EVENTS_MAX, f"Events that one command emits. Their total size is limited to {EVENTS_BYTES_MAX // 1024} KiB"),
 )
 
 
 def _limits() -> Iterator[str]:
     yield from ("", "## Limits", "")
-    yield "A command that exceeds a limit is rolled back with `BUDGET_EXCEEDED` and the limit's name. `moot space errors NAME`"
-    yield "shows the line, or the handler in other languages. Tests can override limits with `moot.simulate.Settings`:"
+    yield "A command that exceeds a limit is rolled back and fails with `BUDGET_EXCEEDED`, which names the limit."
+    yield "`moot space errors SPACE` shows the source line at which this happened, or only the handler's name for code"
+    yield "that is not Python. Tests can override limits with `moot.simulate.Settings`:"
     yield "`Game.simulate(settings=Settings(steps_max=1_000))`."
     yield from ("", "| Limit | Maximum | Measures |", "|---|---|---|")
     yield from (f"| `{name}` | {most:,} | {what} |" for name, most, what in _LIMITS)
@@ -166,9 +178,16 @@ def page() -> str:
     lines = [
         "# Document API reference",
         "",
-        "This page summarizes every name that document code can import, the differences from CPython, and the limits of a "
-        "command. The linked guides and the docstrings have the details. Lists, dictionaries and sets in the state also "
-        "implement `MutableSequence`, `MutableMapping` and `MutableSet`.",
+        "This page describes every name that document code can import from `moot`, the differences from CPython, and the "
+        "limits of a command. The linked guides have examples.",
+        "",
+        "- A signature such as `(self, ctx)` in the description of a decorator shows the parameters of the decorated method. "
+        "`ctx` is the [context of the command](#command), `who` is the principal whose access is checked or whose view is "
+        "computed, and `...` stands for parameters of your own.",
+        "- A command's *seed* is a random value that is logged with the command, so that all replicas draw the same numbers.",
+        "- A *connection* is one open watch of a document.",
+        "- A *state type* is a [type that a field can have](state.md#types). Lists, dictionaries and sets in a document's "
+        "state implement `MutableSequence`, `MutableMapping` and `MutableSet`, respectively.",
     ]
     for title, names in GROUPS.items():
         lines += ["", f"## {title}"]
@@ -181,9 +200,7 @@ def page() -> str:
                     f"An alias of [`{original}`](#{original.lower()}). Both names refer to the same class.",
                 ]
                 continue
-            lines += ["", f"### {name}", "", _summary(name, AUTHOR_NAMES[name])]
-            if attributes := [line for line in described(AUTHOR_NAMES[name]) if line.startswith("- ")]:
-                lines += ["", *attributes]
+            lines += ["", f"### {name}", "", *_with_guide(name, AUTHOR_NAMES[name])]
             if members := list(_members(name)):
                 lines += ["", "| Member | Description |", "|---|---|", *members]
     lines += ["", "## Standard library and built-ins", "", "A bundle can import its own modules and these names:", ""]
@@ -205,14 +222,19 @@ def _wrapped(line: str) -> str:
     return textwrap.fill(line, _WIDTH, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
 
 
-def _summary(name: str, value: object) -> str:
-    """Return the first paragraph of a docstring, with a link to the guide."""
-    paragraphs = (inspect.getdoc(value) or "").split("\n\n")
+def _with_guide(name: str, value: object) -> list[str]:
+    """Convert a docstring to Markdown, with a link to the guide after its first paragraph."""
+    lines = described(value)
     if inspect.isclass(value) and issubclass(value, Refused):
-        del paragraphs[0]  # a refusal's first line is its default message, which histories record, so it cannot be reworded
-    text = " ".join(paragraphs[0].split())
-    assert text, f"{name} has no docstring"
-    return f"{text} ([Guide]({_GUIDES[name]}))" if name in _GUIDES else text
+        del lines[:2]  # a refusal's first paragraph is its default message, which histories record, so it cannot be reworded
+    if name in _GUIDES:
+        lines[0] += f" ([Guide]({_GUIDES[name]}))"
+    return lines
+
+
+def cell(lines: list[str]) -> str:
+    """Join the lines that `described` returns into one table cell."""
+    return "<br>".join(line.removeprefix("- ") for line in lines if line).replace("|", "\\|")
 
 
 def described(value: object) -> list[str]:
@@ -244,9 +266,9 @@ def _members(name: str) -> Iterator[str]:
         function = _function(defined)
         if member.startswith("_") or function is None:
             continue
-        text = _summary(f"{name}.{member}", function)
+        text = cell(_with_guide(f"{name}.{member}", function))
         call = "" if isinstance(defined, property) else _signature(function)
-        yield f"| `{receiver}.{member}{call}` | {text} |".replace("||", "\\|\\|")
+        yield f"| `{receiver}.{member}{call}` | {text} |"
 
 
 def _function(defined: object) -> Callable[..., Any] | None:

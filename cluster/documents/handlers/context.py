@@ -85,8 +85,8 @@ class Stream:
 
 
 class Random:
-    """The type of `ctx.random`. Its values derive from the command's seed and are unpredictable without it. Each draw costs
-    steps.
+    """The type of `ctx.random`. Its values are derived from the command's seed, and cannot be predicted without knowing that
+    seed. Each draw costs steps.
     """
 
     __slots__ = ("_stream",)
@@ -211,8 +211,8 @@ class Maybe(Generic[T]):
     receipt)`.
 
     value: the value, or None.
-    present: whether there is a value, which may itself be None.
-    position: for a link, the `epoch` and `index` at which the source began to export this value. Otherwise None.
+    present: whether there is a value. This distinguishes a missing value from a value of None.
+    position: for a link, the `epoch` and `index` at which the linked document began to export this value. Otherwise None.
     """
 
     value: T | None = None
@@ -254,7 +254,9 @@ class Command(FlowCalls):
 
     sender: the principal that sent the command.
     index: the command's index in the document's history.
-    cause: the id of the alarm, ask or sent message, the connection's name, or the linked document's key. Otherwise empty.
+    cause: identifies what triggered the command. In an alarm handler it is the alarm's id, and in an answer handler it is the
+    id that `ctx.ask` or `ctx.send` returned. In a connect or disconnect handler it is the connection's name, and in a link
+    handler it is the key of the exporting document. Otherwise it is empty.
     """
 
     __slots__ = (
@@ -298,7 +300,9 @@ class Command(FlowCalls):
 
     @property
     def key(self) -> str:
-        """The document's key: "lobby" in chat/lobby. Store it in a field if views need it."""
+        """The document's key: "lobby" in chat/lobby. A `@read.view` method has no `ctx`, so store the key in a field if such a
+        method needs it.
+        """
         check_newer()
         return self._moot_document.key
 
@@ -325,10 +329,11 @@ class Command(FlowCalls):
         *args: *Arguments,
         id: str | None = None,
     ) -> str:
-        """Schedule an alarm after `delay`, replacing any with the same `id`, and return its id.
+        """Schedule an alarm that calls `handler` with `args` after `delay`, and return the alarm's id.
 
-        Without `id`, each call schedules another alarm. The @on.alarm handler runs as a separate command. The alarm is
-        discarded if this command is rolled back. Raises TypeError or ValueError.
+        The alarm replaces any pending alarm with the same `id`. Without `id`, each call schedules another alarm. The @on.alarm
+        handler runs as a separate command. The alarm is discarded if this command is rolled back. Invalid arguments raise
+        TypeError or ValueError.
         """
         return self._arm(self._moot_invocation.now_ms + milliseconds(delay), 0, handler, args, id)
 
@@ -339,9 +344,9 @@ class Command(FlowCalls):
         *args: *Arguments,
         id: str | None = None,
     ) -> str:
-        """Like `after`, at a time with a time zone.
+        """Like `after`, but the alarm fires at `moment`, which must have a time zone.
 
-        A time in the past is due immediately.
+        If `moment` is in the past, the alarm fires immediately.
         """
         return self._arm(moment_ms(moment, EPOCH), 0, handler, args, id)
 
@@ -353,10 +358,11 @@ class Command(FlowCalls):
         id: str | None = None,
         start: datetime | None = None,
     ) -> str:
-        """Like `after`, repeating at an interval of at least 100 ms. A `start` in the past advances by whole intervals.
+        """Like `after`, but the alarm fires repeatedly, once per `interval`.
 
-        By default, the alarm first fires one interval from now. Missed times are skipped. Raises ValueError for a shorter
-        interval.
+        The alarm first fires at `start`, which defaults to one interval from now. If `start` is in the past, whole intervals
+        are added to it until it no longer is. Firings that are missed, for example during an outage, are skipped. Raises
+        ValueError if the interval is shorter than 100 ms.
         """
         every_ms = milliseconds(interval)
         if interval < EVERY_MIN:
@@ -369,9 +375,11 @@ class Command(FlowCalls):
         return self._arm(due_ms, every_ms, handler, args, id)
 
     def cancel(self, what: str | Callable[..., object]) -> int:
-        """Cancel an alarm, ask, flow or undelivered message by id, or all alarms and asks of a handler. Returns their number.
+        """Cancel the alarm, ask, flow or undelivered message that has the id `what`. If `what` is a handler, cancel all alarms
+        and asks that would call it. Returns the number of items cancelled.
 
-        The `then` handler of a message runs in either case. A flow that awaits the cancelled item receives Cancelled.
+        The `then` handler of a message runs whether or not the message could still be cancelled. A flow that awaits the
+        cancelled item receives Cancelled.
         """
         charge(4)
         flows = None if self._armed is None else self._armed.flows
@@ -385,7 +393,9 @@ class Command(FlowCalls):
         return self._moot_document.take_back(what)
 
     def due(self, what: str | Callable[..., object]) -> datetime | None:
-        """The deadline of an alarm or ask, or a handler's earliest one. None if nothing is pending."""
+        """The time at which the alarm or ask with the id `what` fires or expires. If `what` is a handler, the earliest such
+        time among the alarms and asks that would call it. None if no such alarm or ask is pending.
+        """
         check_newer()
         charge(4)
         due_ms = None if self._armed is None else self._armed.next_ms(what)
@@ -440,12 +450,16 @@ class Command(FlowCalls):
         *,
         step: str = "",
     ) -> str | Asked[Maybe[T]]:
-        """Send a request to a principal and return the ask's id. The handler `then` receives the first answer, or an empty
-        Maybe on timeout. In a flow, pass the answer's type as `then` and await the call.
+        """Send a request to a principal and return the ask's id. The handler `then` receives a Maybe with the first answer, or
+        an empty Maybe if no answer arrives in the time `within`. In a flow, pass the answer's type as `then` instead of a
+        handler, and await the call to get the Maybe.
 
         request: a Record or a plain value. A record is sent with all its fields, including private ones.
         step: see `sleep`.
-        The id cannot be guessed. The ask is discarded if the command is rolled back. Raises TypeError or ValueError.
+
+
+        The ask's id cannot be guessed. The ask is discarded if the command is rolled back. Invalid arguments raise TypeError or
+        ValueError.
         """
         charge(8)
         if step:
@@ -471,15 +485,16 @@ class Command(FlowCalls):
         on_missing: Literal["refuse", "create"] = "refuse",
         step: str = "",
     ) -> Sent[T]:
-        """Send a message to another document, exactly once and in order. The handler `then` receives the result; a flow can
-        await it.
+        """Send a message that calls the handler `message` of the document with this `key`. Messages to one document run exactly
+        once, in the order in which they were sent. The handler `then` receives the result. A flow can await the call instead.
 
         Example: `ctx.send(Purse.receive, "ann", 5, then=self.paid)`. Returns an id for `ctx.cancel`.
         then: an @on.answer handler. Its Maybe is empty if the message did not run or was rolled back; `ctx.refused` then names
-        the refusal. `ctx.sender` is the other document.
+        the refusal, if there was one. In that handler, `ctx.sender` is the other document.
         within: the time after which the message is withdrawn unless it has run.
-        on_missing: "create" creates the other document if it never existed.
-        Nothing is sent if the command is rolled back. Raises TypeError, ValueError or InvalidName.
+        on_missing: if "create", the other document is created if it never existed.
+
+        Nothing is sent if the command is rolled back. Invalid arguments raise TypeError, ValueError or InvalidName.
         """
         check_newer()
         charge(8)
@@ -502,8 +517,9 @@ class Command(FlowCalls):
 
     @property
     def refused(self) -> str:
-        """In an @on.answer handler, the refusal name or worker's reason for a missing answer. Empty after an
-        answer or timeout.
+        """In an @on.answer handler, the reason why the Maybe is empty. After `ctx.send`, it is the class name of the refusal
+        that the other document raised. After `ctx.ask`, it is the reason that the worker gave for declining the ask. It is an
+        empty string if there is an answer, or after a timeout.
         """
         check_newer()
         return self._moot_refused
@@ -511,11 +527,13 @@ class Command(FlowCalls):
     # Events
 
     def emit(self, event: Event, to: Callable[..., bool] | None = None) -> None:
-        """Send an event to the current viewers that `to` admits, if the command succeeds.
+        """Send an event to the clients that are watching the document. The event is sent only if the command succeeds.
 
         The event is not stored. Viewers receive its name and fields with this command's position.
-        to: a @read.policy, (self, who) or (self, event, who), which runs on the state at delivery. None admits all viewers.
-        A command emits at most 32 events and 16 KiB (the limit `events`). Raises TypeError.
+        to: a policy, `(self, who)` or `(self, event, who)`, that selects the recipients. It sees the state at the time when the
+        event is delivered. None selects all viewers.
+
+        A command can emit at most 32 events, with a total size of 16 KiB. Invalid arguments raise TypeError.
         """
         events.emit(event, to)
 

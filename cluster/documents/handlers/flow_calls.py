@@ -31,7 +31,9 @@ VARIABLES_BYTES_MAX: Final = 64 * 1024
 
 
 class Cancelled(Exception):
-    """Raised at the await of a flow that is cancelled. The flow may still clean up, and may await while it does."""
+    """The exception that is raised in a cancelled flow, at the `await` where the flow is waiting. The flow can catch it to
+    clean up, and the cleanup code can use `await`.
+    """
 
 
 class Waiting(Protocol[T_co]):
@@ -113,11 +115,15 @@ class FlowCalls:
         return flows.start(self, flow, args)  # type: ignore[arg-type]  # the whole of `ctx`
 
     def sleep(self, delay: timedelta, *, step: str = "") -> Pause:
-        """In a flow, wait for `delay`. Here and elsewhere, `step` names the await for later versions of the code."""
+        """In a flow, wait for `delay`.
+
+        step: a name for this `await`, unrelated to the steps that measure cost. After a code upgrade, a waiting flow resumes at
+        the `await` with the same name. The `step` parameter of other methods has the same meaning.
+        """
         _refuse_outside("sleep")
 
     def until(self, moment: datetime, *, step: str = "") -> Pause:
-        """In a flow, wait until a time with a time zone."""
+        """In a flow, wait until `moment`, which must have a time zone."""
         _refuse_outside("until")
 
     @overload
@@ -132,8 +138,9 @@ class FlowCalls:
     ) -> Waiting[tuple[A, B, C]]: ...
 
     def all(self, *waits: Any, step: str = "") -> Any:
-        """In a flow, wait for all results: a list for a list argument, otherwise a tuple. An exception cancels the rest and
-        propagates.
+        """In a flow, wait for several operations and return all their results. If the operations are passed as one list, the
+        results are a list; otherwise they are a tuple. If one operation raises an exception, the others are cancelled and the
+        exception propagates.
         """
         check_newer(3)
         return Group("tuple", list(waits)) if _are_alone(waits) else Group("list", list_of(waits[0]))
@@ -152,7 +159,9 @@ class FlowCalls:
     ) -> Waiting[tuple[Literal[0], A] | tuple[Literal[1], B] | tuple[Literal[2], C]]: ...
 
     def first(self, *waits: Any, step: str = "") -> Any:
-        """In a flow, wait for the first result, cancel the rest, and return `(index, result)`."""
+        """In a flow, wait until one of several operations finishes, and cancel the others. Returns `(index, result)`, where
+        `index` identifies the finished operation among the arguments, counting from 0.
+        """
         check_newer(3)
         group = Group("first", list(waits) if _are_alone(waits) else list_of(waits[0]))
         if not group.parts:

@@ -130,10 +130,10 @@ class Request:
 
     method: GET, POST, PUT, PATCH or DELETE.
     path: the decoded path after the document's key, or "/".
-    query: the query parameters. The last value of a repeated name wins.
-    headers: the allowlisted headers, with lower-case names. Lookup is case-insensitive.
+    query: the query parameters. If a name is repeated, only its last value is kept.
+    headers: the request headers that are on Moot's allowlist, with lower-case names. Lookup is case-insensitive.
     body: the raw bytes.
-    media_type: the body's type in lower case and without parameters, or empty.
+    media_type: the body's Content-Type, in lower case and without parameters such as the charset. Empty if there is none.
     """
 
     method: str
@@ -146,7 +146,7 @@ class Request:
     def text(self) -> str:
         """The body as UTF-8.
 
-        Raises BadRequest.
+        Raises BadRequest if the body is not in this format.
         """
         charge_items(len(self.body))
         try:
@@ -155,9 +155,9 @@ class Request:
             raise BadRequest("the body is not UTF-8") from None
 
     def form(self) -> dict[str, str]:
-        """The fields of a form. A file field holds the file's name.
+        """The fields of a submitted form. For a file input, the value is the file's name.
 
-        Raises BadRequest.
+        Raises BadRequest if the body is not in this format.
         """
         if self.media_type == MULTIPART_MEDIA_TYPE and METER.semantics >= 3:
             return {name: part if isinstance(part, str) else part.name for name, part in self._parts().items()}
@@ -169,7 +169,7 @@ class Request:
     def files(self) -> dict[str, Blob]:
         """The files of a multipart form, by field name.
 
-        Raises BadRequest.
+        Raises BadRequest if the body is not in this format.
         """
         check_newer(3)
         return {name: part.file for name, part in self._parts().items() if not isinstance(part, str)}
@@ -190,9 +190,10 @@ class Request:
     def json(self, kind: type[T]) -> T: ...
 
     def json(self, kind: Any = Any) -> Any:
-        """The body as JSON, optionally converted to a state type. A Record ignores unknown fields.
+        """The body, parsed as JSON and converted to the state type `kind` if one is given. When converting to a Record, JSON
+        members that the record does not declare are ignored.
 
-        Raises BadRequest.
+        Raises BadRequest if the body is not in this format.
         """
         kind = TYPES_BY_GUARD.get(kind, kind)
         plain = METER.semantics >= 3 and _is_plain(kind)
@@ -297,7 +298,7 @@ def _is_media_type(value: object) -> bool:
 
 
 def fields_of(body: bytes) -> dict[str, str]:
-    """Parse a URL-encoded form or query. The last value of a repeated name wins. Raises BadRequest."""
+    """Parse a URL-encoded form or query. If a name is repeated, only its last value is kept. Raises BadRequest."""
     if body.count(b"&") >= FORM_FIELDS_MAX:
         raise BadRequest(f"a form has at most {FORM_FIELDS_MAX} fields")
     found = {}

@@ -121,11 +121,13 @@ def _put(reference: BlobReference, hash: str, size: int, media_type: str) -> Non
 
 
 class Blob(BlobReference):
-    """A file: `Blob(data, "image/png")`, at most 256 KiB. Without a type it is `application/octet-stream`. Besides `data` it
-    has `hash` (SHA-256, hexadecimal), `size` in bytes, and `media_type`.
+    """The contents of a file, with a media type: `Blob(data, "image/png")`. The media type defaults to
+    `application/octet-stream`. The attributes are `data`, `hash` (SHA-256, in hexadecimal), `size` (in bytes) and `media_type`.
 
-    A document can use a blob wherever it can use any other value, and a client sends one as a parameter. Raises TypeError, or
-    ValueError if the data is too large or the media type is invalid.
+    The constructor accepts at most 256 KiB of data. A client creates a larger blob by uploading the file.
+
+    A document can use a blob like any other value, and a client can send a blob as a message parameter. The constructor raises
+    TypeError for an argument of the wrong type, and ValueError if the data is too large or the media type is invalid.
     """
 
     __slots__ = ("_data", "_upload")
@@ -145,7 +147,9 @@ class Blob(BlobReference):
 
     @property
     def data(self) -> bytes:
-        """The bytes. Raises ValueError for an uploaded file of more than 256 KiB, whose bytes no handler reads."""
+        """The file's bytes. Raises ValueError for an uploaded file of more than 256 KiB, because handlers cannot read the
+        contents of such files.
+        """
         if self._data is None:
             raise ValueError(
                 f"cannot read a file of {self.size} bytes in a handler: only its hash, size and media type are available"

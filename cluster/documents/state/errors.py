@@ -32,8 +32,11 @@ def known_as(name: str) -> Callable[[type[T]], type[T]]:
 class Refused(Exception):
     """A refusal that the document's author declares by subclassing: rolled back, answered, raised again at the client.
 
-    The base class of refusals. Raising one rolls back the command and raises it again in the client, with the constructor's
-    arguments as attributes. `str(error)` is the message passed to it, or else the docstring's first line and the fields.
+    The base class of refusals. When a handler raises a refusal, the command is rolled back, and the client that sent the
+    command raises the same refusal. The arguments of the refusal's constructor are available there as attributes.
+
+    `str(error)` is the message that was passed to the constructor. Without a message, it is the first line of the subclass's
+    docstring, followed by the values of the refusal's fields.
     """
 
     _moot_given: tuple[tuple[Any, ...], dict[str, Any]]
@@ -81,10 +84,12 @@ class StaleEdit(Refused):
     """A Text edit was made on a text that is too old: later splices are no longer retained. The client rebases its edit and
     sends it again.
 
-    The refusal of an edit whose `base` is older than the retained splices. The client rebases the edit and retries.
+    The refusal that a `Text` raises if it no longer retains all the splices made since an edit's `base`. The client then
+    rebases the edit on the current text and sends it again.
 
-    text: the current text. Empty if any `Text` of the class is hidden from some viewer, or if the gate was not checked.
-    index: the document index of the current text.
+    text: the current text. To avoid disclosing hidden text, it is empty if the document class has any `Text` that some viewers
+    may not see, or if the command was not subject to the gate.
+    index: the index of the document's current position, to use as the new `base`.
     """
 
     def __init__(self, text: str = "", index: int = 0) -> None:

@@ -41,9 +41,11 @@ class Window:
 
 
 def latest(count: int, *, at_most: int | None = None) -> Window:
-    """A window of the `count` newest rows of a table: `latest(50)`. Raises ValueError for a count out of range.
+    """Limits the rows of a table that viewers receive to the newest `count`: `field.public(window=latest(50))`. Raises
+    ValueError unless `count` is between 1 and `at_most`.
 
-    at_most: the most rows that a viewer may request. Defaults to 1,000, or `count` if that is larger.
+    at_most: the maximum number of rows that a viewer may request instead of `count`. Defaults to 1,000, or `count` if that is
+    larger.
     """
     check_option("latest", count, type(count) is int, "the number of rows, such as latest(50)")
     check_option(

@@ -35,7 +35,9 @@ _REQUIRED: Final = FieldOptions(visibility="public")
 
 @dataclass_transform()
 class Record(Node):
-    """The base class of mutable structured values. Assigning a value of the wrong type raises TypeError or ValueError."""
+    """The base class of mutable objects with typed fields, such as the rows of a table. Assigning a value of the wrong type to
+    a field raises TypeError or ValueError.
+    """
 
     __slots__ = ("__dict__",)
 
@@ -525,7 +527,9 @@ def _declarations(cls: type[Record]) -> dict[str, Declaration]:
 
 
 class Event(Record):
-    """The base class of events. Viewers receive an event under its class name."""
+    """The base class of events, which are transient notifications that a handler sends to viewers with `ctx.emit`. Viewers
+    identify an event by the name of its class.
+    """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         # An event is sent as constructed, so the author may later change its arguments to build the next event.

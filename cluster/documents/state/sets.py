@@ -44,7 +44,9 @@ def _listed(values: Iterable[T]) -> list[T]:
 
 
 class OrderedSet(Keyed, MutableSet[T], Generic[T]):
-    """A set in insertion order. Set operations return an OrderedSet with the left operand's values first."""
+    """A set that iterates in insertion order. Operators such as union return an OrderedSet in which the values of the left
+    operand come first.
+    """
 
     __slots__ = ("_type",)
 

@@ -79,7 +79,13 @@ class RowIdType(KeyType):
 
 
 class Table(Keyed, Generic[R]):
-    """A collection of rows of one Record class, in insertion order. `in` takes a row or its name."""
+    """A collection of rows of one Record class, in insertion order.
+
+    Each row has a unique *name*. If the table is declared with `key=`, the name is the value of that field of the row.
+    Otherwise it is an id that the table generates. The `in` operator accepts a row or a name.
+
+    Methods that take `**equals` select the rows whose fields have the given values, as in `table.where(color="red")`.
+    """
 
     __slots__ = ("_indexes", "_key_field", "_type")
 
@@ -126,7 +132,7 @@ class Table(Keyed, Generic[R]):
         return row  # type: ignore[no-any-return]
 
     def get(self, name: Any, default: R | None = None) -> R | None:
-        """The named row, or `default`."""
+        """The row with this name, or `default` if there is none."""
         self._check_live()
         row = self._moot_named(name)[1]
         return default if row is None else hand_out(row, self._lifetime)
@@ -160,7 +166,7 @@ class Table(Keyed, Generic[R]):
         return list(zip(self.names(), self, strict=True))
 
     def name_of(self, row: R) -> str:
-        """The row's key or id. Raises StaleHandle if the row is not in this table."""
+        """The row's name. Raises StaleHandle if the row is not in this table."""
         name = self._moot_name_of(row)
         if name is None:
             raise StaleHandle("the row is no longer in its table")
@@ -184,16 +190,16 @@ class Table(Keyed, Generic[R]):
     def where(self, **equals: Any) -> list[R]:
         """The rows whose fields equal these values.
 
-        Rows are in insertion order. With an index on one of the fields, the cost is proportional to the rows found, otherwise
-        to the table's size. Raises TypeError for an undeclared field.
+        Rows are in insertion order. If one of the fields is indexed, the cost is proportional to the number of rows found.
+        Otherwise it is proportional to the table's size. Raises TypeError for an undeclared field.
         """
         lifetime = self._lifetime
         return [hand_out(row, lifetime) for row in self._matching(equals)]
 
     def find(self, **equals: Any) -> R | None:
-        """The first matching row.
+        """The first row that matches `equals`, or None.
 
-        With an index on the only given field, the other rows cost nothing.
+        If `equals` names only one field and that field is indexed, the cost does not depend on the number of rows.
         """
         names = self._moot_by_one_index(equals)
         if names is not None:
@@ -207,9 +213,9 @@ class Table(Keyed, Generic[R]):
         return hand_out(found[0], self._lifetime) if found else None
 
     def count(self, **equals: Any) -> int:
-        """The number of matching rows.
+        """The number of rows that match `equals`.
 
-        With an index on the only given field, the matching rows cost nothing.
+        If `equals` names only one field and that field is indexed, the cost does not depend on the number of rows.
         """
         names = self._moot_by_one_index(equals)
         if names is not None:
@@ -217,10 +223,10 @@ class Table(Keyed, Generic[R]):
         return len(self._matching(equals)) if equals else len(self)
 
     def order_by(self, name: str, *, reverse: bool = False, limit: int | None = None, **equals: Any) -> list[R]:
-        """The matching rows, sorted by a field.
+        """The rows that match `equals`, sorted by the field `name`.
 
-        The sort is stable, and descending with `reverse`. `limit` truncates the result. Raises TypeError for an undeclared
-        field or unordered values.
+        The sort is stable, and descending with `reverse`. `limit` truncates the result. Raises TypeError if the rows have no
+        such field, or if its values cannot be compared.
         """
         if name not in self._type.row.fields:
             raise TypeError(f"{self._type.row.name} declares no field {name!r}")
@@ -317,7 +323,7 @@ class Table(Keyed, Generic[R]):
     # Writing
 
     def put(self, row: R) -> R:
-        """Insert a row, or overwrite the row with the same key in place, and return it.
+        """Insert a row and return the stored row. If a row with the same key field exists, it is overwritten in place.
 
         In a table without a key, every call inserts a row with a new id.
         """
@@ -356,7 +362,7 @@ class Table(Keyed, Generic[R]):
         return new if new._lifetime is self._lifetime else hand_out(new, self._lifetime)  # type: ignore[no-any-return]
 
     def setdefault(self, name: Any, row: R) -> R:
-        """The named row. If it is missing, insert `row`, whose key must be `name`."""
+        """Return the row with this name. If there is none, first insert `row`, whose key field must equal `name`."""
         check_newer()
         found = self.get(name)
         if found is not None:
@@ -397,7 +403,7 @@ class Table(Keyed, Generic[R]):
         return drawn
 
     def remove(self, row: Any) -> None:
-        """Remove a row, given itself or its name. Raises KeyError if it is missing."""
+        """Remove a row. The argument is the row or its name. Raises KeyError if the table has no such row."""
         journal = self._writing()
         if isinstance(row, Record):
             name, present = self._moot_name_of(row), row

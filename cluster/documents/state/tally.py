@@ -40,14 +40,14 @@ class Tally(Node):
 
     @property
     def value(self) -> int:
-        """The current sum."""
+        """The counter's current value."""
         self._check_live()
         return self._value
 
     def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, and return the sum.
+        """Add `amount`, which may be negative, and return the counter's new value.
 
-        Raises TypeError, or ValueError if the sum exceeds 64 bits.
+        Raises TypeError if `amount` is not an integer, and ValueError if the new value does not fit in 64 bits.
         """
         journal = self._writing()
         old = self._value

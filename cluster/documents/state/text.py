@@ -46,7 +46,12 @@ Retained = tuple[int, int, int, int]
 
 
 class Text(Node):
-    """A string that is edited by splices. It supports `str(text)`, `+=`, and comparison with str and Text."""
+    """A string that several users can edit concurrently. It supports `str(text)`, `+=`, and comparison with str and Text.
+
+    An edit consists of *splices*, each of which deletes and inserts characters at one offset. The edit's `base` is the index of
+    the document position at which the user saw the text. The Text retains its recent splices, and uses them to adjust the
+    edit's offsets for the changes made since `base`.
+    """
 
     __slots__ = ("_chunks", "_cursor", "_cursor_start", "_floor", "_joined", "_length", "_retained")
 
@@ -112,11 +117,11 @@ class Text(Node):
     # Writing
 
     def splice(self, at: int, delete: int = 0, insert: str = "", *, base: int | None = None) -> int:
-        """Replace `delete` code points at `at` with `insert`, and return the resulting offset. Offsets refer to the text at
-        index `base`, by default the current text. Raises IndexError for invalid offsets, ValueError for a future `base`, or
-        StaleEdit.
+        """Delete `delete` code points at offset `at`, and insert `insert` in their place. `at` refers to the text as of `base`,
+        or to the current text if `base` is omitted. Returns the offset at which the splice was applied to the current text.
 
-        StaleEdit means that the splices after `base` are no longer retained. After an error, the text is unchanged.
+        Raises IndexError for an invalid offset, ValueError if `base` is ahead of the document, and StaleEdit if the splices
+        since `base` are no longer retained. After an error, the text is unchanged.
         """
         journal = self._writing()
         if type(at) is not int or type(delete) is not int:
@@ -139,9 +144,10 @@ class Text(Node):
         return edit.point
 
     def edit(self, splices: Iterable[tuple[int, int, str]], *, base: int) -> None:
-        """Atomically apply consecutive (at, delete, insert) splices that were made on the text at index `base`.
+        """Atomically apply a sequence of splices, each given as `(at, delete, insert)`. The first splice refers to the text as
+        of `base`, and each later one to the result of the previous splice.
 
-        Raises the same errors as `splice`, and then changes nothing.
+        Raises the same errors as `splice`. After an error, the text is unchanged.
         """
         journal = self._writing()
         own = [(at, delete, insert) for at, delete, insert in affordable_list(splices)]
@@ -174,7 +180,7 @@ class Text(Node):
 
     @property
     def earliest_base(self) -> int:
-        """The oldest document index that an edit can use as `base`."""
+        """The lowest `base` that an edit can have without being refused with StaleEdit."""
         return self._floor
 
     def _later(self, base: int, journal: Journal) -> tuple[list[Splice], int]:
