@@ -125,7 +125,9 @@ def __getattr__(name: str) -> object:
     except ModuleNotFoundError as missing:
         if __name__ not in (missing.name or ""):
             raise
-        raise ImportError(f"{name} is for documents: install `moot` in place of `moot-client`") from None
+        raise ImportError(
+            f"{name} is needed only to write documents and is not in `moot-client`: install `moot` instead"
+        ) from None
 
     globals().update(AUTHOR_NAMES)
     return AUTHOR_NAMES[name]

@@ -11,7 +11,11 @@ from functools import cache
 from typing import Final
 
 REWORDED: Final = {
+    "AskClosed": {
+        "no ask {} of this document waits for an answer of {}": "this document has no open ask {} addressed to {}",
+    },
     "BadRequest": {
+        "a form has at most {} fields": "a form must have at most {} fields",
         "the body is no form: {}": "the body is not a form: {}",
         "the body is no form with files: {}": "the body is not a multipart form: {}",
         "the body is no JSON {}": "the body is not a JSON {}",
@@ -38,12 +42,19 @@ REWORDED: Final = {
         ),
     },
     "InvalidBundle": {
+        "a bundle has 1 to {} bytes, not {}": "a bundle must have 1 to {} bytes, not {}",
         "some parts of the code are not here; deploy it again": "some chunks of the bundle are missing; deploy it again",
         "version: the code is version {}, and space {} had version {} already; write {}": (
             "version: the code declares version {}, but space {} has already had version {}; write {}"
         ),
     },
     "InvalidPayload": {
+        "a request has no {}": "unknown field {} in the HTTP request",
+        "a key of an issuer has at most {} bytes": "an issuer's key must be at most {} bytes",
+        "replicas are sorted, each with an id and a node of its own": "replicas must be sorted, with distinct ids and nodes",
+        "a part has 1 to {} bytes, not {}": "a chunk of a bundle must have 1 to {} bytes, not {}",
+        "the part is not base64": "a chunk of the bundle is not valid base64",
+        "that is not a shard map: {}": "invalid shard map: {}",
         "a node that joins says which data directory it has": "a joining node must identify its data directory",
         "first nodes have different names": "the initial nodes must have distinct names",
         "nobody acts for users of {}, because they may run the cluster": (
@@ -65,10 +76,13 @@ REWORDED: Final = {
         "documents see no header {}": "the header {} is not passed to documents",
     },
     "InvalidRequest": {
+        "this cluster has no authority {}: moot access list": "this cluster has no authority {}; see `moot access list`",
+        "at most {} steps can be paid for a space": "the total paid into a space's balance cannot exceed {} steps",
         "the last node of a cluster stays": "the last node of a cluster cannot be removed",
         "a cluster has at most {} nodes, the removed ones included": (
             "a cluster can register at most {} nodes, including removed ones"
         ),
+        "a cluster has at most {} {}": "the cluster has reached its limit of {} {}",
         "node {} is decommissioned first: moot node decommission {}": (
             "node {} must be decommissioned first: moot node decommission {}"
         ),
@@ -106,11 +120,17 @@ REWORDED: Final = {
         "{} = {} is not legal: {}": "{} = {} is not valid; allowed values: {}",
     },
     "InvalidSplit": {
+        "a cluster has at most {} shards": "the cluster has reached its limit of {} shards",
         "the system shard is one document, which can not be divided": "the system shard cannot be split",
         "shard {} owns {} to {}: it can not be divided at {}": "shard {} owns the hashes {} to {}, so it cannot be split at {}",
         "shard {} is being divided at {} already": "shard {} is already being split at {}",
         "no shard is split during a recovery: let moot shards recover finish, or run it again": (
             "shards cannot be split during a recovery; let `moot shards recover` finish, or run it again"
+        ),
+    },
+    "InvitationInvalid": {
+        "this invitation was used, has expired, or was never made; ask for a new one: moot node invite": (
+            "this invitation is unknown, has expired, or was already used; create a new one with `moot node invite`"
         ),
     },
     "NodeRemoved": {
@@ -124,6 +144,9 @@ REWORDED: Final = {
             "data directory and a new name"
         ),
         "node {} was stolen, and is not trusted any more": "node {} was reported as compromised and is no longer trusted",
+    },
+    "NotArmed": {
+        "no ask {} has run out of time": "ask {} is not open, or has not timed out yet",
     },
     "PermissionDenied": {
         "{} may not decide this": "{} is not authorized to make this change",
@@ -140,6 +163,9 @@ REWORDED: Final = {
         "there is no node {}; there are {}": "unknown node {}; the nodes are {}",
     },
     "ValueError": {
+        "a cluster has at most {} spaces": "the cluster has reached its limit of {} spaces",
+        "a cluster isolates at most {} commands": "the cluster has reached its limit of {} isolated commands",
+        "the map has no shard {}": "the shard map has no shard {}",
         "another deployment has used up parts of the code; deploy it again": (
             "a concurrent deployment consumed chunks of this bundle; deploy it again"
         ),

@@ -277,7 +277,9 @@ def _functions(cls: type[Chaos[Any]], workers: Sequence[Worker]) -> tuple[Functi
         if not isinstance(function, Function):
             raise TypeError(f"{cls.__name__}.workers must be functions with @worker, not {function!r}")
         if any(worker.principal == function.principal for worker in workers):
-            raise TypeError(f"{function.name} answers for {function.principal}, and so does @answers: remove one of them")
+            raise TypeError(
+                f"both {function.name} and an @answers method handle the asks of {function.principal}: remove one of them"
+            )
     check(functions)
     return functions
 

@@ -74,7 +74,7 @@ class ArchivePlace:
         if cluster or len(found) > 1:
             what = f"there is no archive of {cluster}" if cluster else "several clusters have an archive there"
             raise WrongUsage(
-                f"{what}; there are {', '.join(found)}",
+                f"{what}; the archives belong to {', '.join(found)}",
                 next_step=f"moot backup list {self._store} shows how recent each is; then pass --cluster ID",
             )
         return found[0]

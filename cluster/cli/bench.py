@@ -838,7 +838,7 @@ def steps(
     from chaos.bench.steps import OPERATIONS, bench_steps
 
     if not any(only in operation for operation in OPERATIONS):
-        raise WrongUsage(f"no operation contains {only!r}")
+        raise WrongUsage(f"no benchmark operation has {only!r} in its name")
     found = bench_steps(_tell, steps=budget, only=only)
     if_json(found)
     shown = table("operation", ">seconds")

@@ -78,7 +78,7 @@ def sim(
     """
     if test and (disasters or episode or privacy):
         option = "--episode" if episode else "--disasters" if disasters else "--privacy"
-        raise WrongUsage(f"{option} has its own workload and cannot run an author's test", next_step="omit one of them")
+        raise WrongUsage(f"{option} has its own workload and cannot be combined with a test file", next_step="omit one of them")
     if test:
         from cluster.cli.chaos_authored import run_again, run_test
 
@@ -87,7 +87,9 @@ def sim(
         if not only and not debug:
             return run_test(test, range(first, first + seeds) if seed is None else range(seed, seed + 1), jobs)
     if only or debug:
-        raise WrongUsage("--only and --pdb repeat one run of an author's test", next_step="add FILE::CLASS and --seed")
+        raise WrongUsage(
+            "--only and --pdb apply only when repeating one run of a test file", next_step="add FILE::CLASS and --seed"
+        )
     suite = _suite(episode, disasters=disasters, privacy=privacy)
     if seed is not None:
         return _one(seed, suite)
@@ -295,7 +297,9 @@ def _results(output: Path | None, resume: Path | None, conditions: Conditions) -
     from chaos.mutants.results import Results
 
     if output is not None and resume is not None:
-        raise WrongUsage("--resume appends to the file it resumes from", next_step="omit --output")
+        raise WrongUsage(
+            "--resume and --output cannot be combined: new results are appended to the --resume file", next_step="omit --output"
+        )
     try:
         if resume is not None:
             results, found = Results.resume(resume, conditions)

@@ -55,7 +55,7 @@ def days(
     names = {each.value: each for each in Story}
     unknown = [name for name in story or () if name not in names]
     if unknown:
-        raise WrongUsage(f"there is no story {unknown[0]!r}", next_step=f"one of {STORIES}")
+        raise WrongUsage(f"unknown --story {unknown[0]!r}", next_step=f"one of {STORIES}")
     chosen = (
         [names[name] for name in dict.fromkeys(story)]
         if story

@@ -50,7 +50,11 @@ def drill(
         choices = f"choose from {', '.join(DISASTERS)}"
         raise WrongUsage(f"there is no disaster {unknown[0]!r}", state="nothing was started", next_step=choices)
     if manual and wants_json():
-        raise WrongUsage("--json hides the instructions of --manual", state="nothing was started", next_step="omit one of them")
+        raise WrongUsage(
+            "--json and --manual cannot be combined: JSON output would hide the instructions",
+            state="nothing was started",
+            next_step="omit one of them",
+        )
     with tempfile.TemporaryDirectory(prefix="moot-drill-") as folder:
         report = asyncio.run(run_drill(Path(folder), names, say, manual=manual, patience_s=timeout))
     if_json({"passed": not report.failure, **asdict(report)})

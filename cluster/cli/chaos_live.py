@@ -76,7 +76,7 @@ def live(
         raise WrongUsage("--schedule cannot be combined with --seconds or --write", next_step="omit --seconds and --write")
     context = context or chosen().context
     if context and declaration.later:
-        raise WrongUsage("a test that upgrades its document requires its own cluster", next_step="omit --context")
+        raise WrongUsage("a test that upgrades its document must start its own cluster", next_step="omit --context")
     there = way_to(Target(context=context)) if context else None
     if schedule is not None:
         planned = _read(schedule, _nodes_of(there) if there is not None else ())

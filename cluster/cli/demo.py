@@ -192,9 +192,9 @@ def _report(values: dict[str, Any]) -> None:
     for name, text in (
         ("lost", "messages lost"),
         ("duplicated", "messages duplicated"),
-        ("in_order", "every message in its place"),
+        ("in_order", "messages in order"),
         ("text_matches", "text as typed"),
-        ("hashes_equal", "records equal, byte for byte"),
+        ("hashes_equal", "checkpoints identical on all replicas"),
     ):
         shown.add(text, _cell(values[name]), _cell(after[name]))
     shown.add("watcher's text as typed", _cell(values["watcher_matches"]), "")
@@ -212,9 +212,9 @@ def _report_together(values: dict[str, Any]) -> None:
     out.print()
     shown = table("", "")
     for name, text in (
-        ("texts_equal", "one text: both authors, every node"),
+        ("texts_equal", "same text for both authors and on every node"),
         ("characters_match", "every character that was typed and not deleted is there once"),
-        ("hashes_equal", "records equal, byte for byte"),
+        ("hashes_equal", "checkpoints identical on all replicas"),
     ):
         shown.add(text, _cell(values[name]))
     out.print(shown)
@@ -240,7 +240,7 @@ def _verdict(result: Result | ConcurrentResult) -> None:
         say("nothing was lost", "bold green")
     else:
         out.print(
-            Text(f"something is wrong; the same command with --seed {result.seed} kills at the same moments", style="bold red")
+            Text(f"a check failed; to repeat the same schedule of kills, run again with --seed {result.seed}", style="bold red")
         )
 
 

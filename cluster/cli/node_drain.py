@@ -134,7 +134,7 @@ def drain(
     wanted = admin_pb2.NODE_STANDING_ACTIVE if undo else admin_pb2.NODE_STANDING_DRAINING
     if undo and run(_ask(addresses, node, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
         raise Refused(
-            f"{node} is not drained: it is leaving the cluster",
+            f"cannot undo the drain of {node}: the node is being decommissioned",
             next_step=f"to keep it: moot node decommission {node} --cancel",
             reason="DECOMMISSIONING",
         )

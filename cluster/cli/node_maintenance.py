@@ -70,7 +70,7 @@ def maintenance(
     if work and (end or dry_run):
         raise _wrong("a command cannot be combined with --end or --dry-run", "omit one of them")
     if work and shutil.which(work[0]) is None:
-        raise _wrong(f"there is no command {work[0]!r} here", "write it after --, as you would type it")
+        raise _wrong(f"command not found: {work[0]!r}", "write it after --, as you would type it")
     addresses = cluster.places
     answer = run(ask_until_answered(addresses, "SetMaintenance", node_id=node, duration_ms=lasts_ms, dry_run=dry_run))
     row: dict[str, Any] = {"node": node, **row_of(answer)}

@@ -48,7 +48,11 @@ async def _opinions(node: str, addresses: Sequence[Place]) -> tuple[list[dict[st
     heard = {name: answer for name, answer in answers.items() if not isinstance(answer, ClusterError)}
     if not heard:
         if any(isinstance(answer, UnknownNode) for answer in answers.values()):
-            raise Refused(f"no node knows {node}", next_step="moot nodes lists the nodes", reason=UnknownNode.reason)
+            raise Refused(
+                f"no node has a record of a node named {node}",
+                next_step="moot nodes lists the nodes",
+                reason=UnknownNode.reason,
+            )
         raise Unreachable()
     unmet = sorted(name for name, answer in answers.items() if isinstance(answer, UnknownNode))
     silent = sorted(answers.keys() - heard.keys() - set(unmet))

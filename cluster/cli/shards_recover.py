@@ -134,7 +134,7 @@ def _named(lost: list[str] | None, *, asked: bool, unsafe: bool, needed: bool) -
         return names
     missing = "--lost NODES" if needed and not names else "--reason TEXT" if unsafe else "--unsafe"
     raise WrongUsage(
-        f"{missing} is missing: recovery discards data that only the lost nodes have",
+        f"{missing} is required: a recovery discards data that only the lost nodes have",
         state="nothing changed",
         next_step="--dry-run shows what would be done; starting the nodes again loses nothing",
     )
@@ -176,7 +176,7 @@ def _confirm_again(plan: RecoveryPlan) -> None:
     asks = in_terminal() and not wants_json()
     if plan.lowered and not asks:
         raise Refused(
-            f"this plan keeps less of {numbers(plan.lowered)} than the plan of the interrupted run",
+            f"this plan keeps less data of {numbers(plan.lowered)} than the plan of the interrupted run",
             next_step="restore the missing source, or review the plan with --dry-run and add --accept-less",
             reason=NothingSurvives.reason,
         )
@@ -184,7 +184,7 @@ def _confirm_again(plan: RecoveryPlan) -> None:
         return
     if not typer.confirm("An earlier run was interrupted, and this plan may keep less than that one. Continue?", err=True):
         raise Refused(
-            "the recovery was not continued",
+            "the recovery was cancelled",
             next_step="restore the missing source, and repeat the command",
             reason="NOT_DONE",
         )

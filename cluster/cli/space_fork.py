@@ -129,7 +129,7 @@ async def _deployed(past: Client, present: Client, name: str, to: str) -> frozen
     else:
         if found - {each.code_hash for each in standing} or wanted.keys() - found:
             raise Refused(
-                f"{to} has other code than the restored {name}, and it would run on the copies",
+                f"the code of space {to} differs from that of the restored space {name}, and would run on the copied documents",
                 next_step=f"name a new space; or if the code of {to} is wrong: moot space rollback {to}",
                 reason="OTHER_CODE",
             )

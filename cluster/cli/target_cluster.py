@@ -75,7 +75,7 @@ def _by_token(token: Token, ca: str) -> Callable[[str], Mapping[str, Any]]:
     def proof(who: str) -> Mapping[str, Any]:
         if who:
             raise WrongUsage(
-                "cannot choose a principal: the token determines it",
+                "cannot specify a principal together with a token, because the token determines the principal",
                 state="nothing was sent",
                 next_step="omit --as and unset MOOT_PRINCIPAL",
             )

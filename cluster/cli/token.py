@@ -60,7 +60,7 @@ def create(
     """
     if context is not None and context.suffix != SUFFIX:
         raise WrongUsage(
-            f"here --context names a file to write, and {str(context)!r} does not end in {SUFFIX}",
+            f"for this command, --context names a file to write, but {str(context)!r} does not end in {SUFFIX}",
             state="nothing was sent",
             next_step=f"write --context {context}{SUFFIX}; or to use that context: moot --context {context} token create ...",
         )

@@ -47,7 +47,7 @@ def build(folder: Folder = HERE) -> None:
         arguments = typescript_command(folder)
     out.print(shlex.join(arguments), style="dim", soft_wrap=True)
     if subprocess.run(arguments, stdout=STDERR, check=False).returncode:
-        raise WrongUsage(f"{source.name} was not built", next_step="fix the compiler errors")
+        raise WrongUsage(f"the build of {source.name} failed", next_step="fix the compiler errors")
     _told(_manifest(folder), {"command": arguments})
 
 
@@ -76,7 +76,7 @@ def _manifest(folder: Path) -> Path:
         raise WrongUsage(f"there is no {folder / MANIFEST}", next_step="create a document: moot new NAME --lang c")
     found = document_path(folder)
     if found.suffix != ".json":
-        raise WrongUsage(f"{found} is in Python, which needs no building", next_step="moot dev --check checks it")
+        raise WrongUsage(f"{found} is a Python document and does not need to be built", next_step="moot dev --check checks it")
     return found
 
 

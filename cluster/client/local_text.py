@@ -78,7 +78,7 @@ class LocalText:
     def splice(self, at: int, delete: int, insert: str) -> None:
         """Edit the text. Raises IndexError, and changes nothing, if the range is outside the text."""
         if at < 0 or delete < 0 or at + delete > len(self.text):
-            raise IndexError(f"a splice of {delete} at {at} is outside the text of length {len(self.text)}")
+            raise IndexError(f"cannot delete {delete} characters at offset {at} of a text of length {len(self.text)}")
         if not delete and not insert:
             return
         self.text = applied(self.text, [(at, delete, insert)])

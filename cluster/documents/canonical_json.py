@@ -57,7 +57,9 @@ def parse(payload: bytes, *, bytes_max: int, depth_max: int) -> dict[str, object
     if not plain:
         value = _parse_slowly(payload)
     if not has_short_numbers(payload) and _LONG_NUMBER.search(payload) and not in_range(value):
-        raise InvalidPayload("an integer of the payload exceeds 2**53 - 1; send it as a string if the schema says so")
+        raise InvalidPayload(
+            "an integer in the payload exceeds 2**53 - 1; send it as a string if the parameter's type allows that"
+        )
     if value.__class__ is not dict:
         raise InvalidPayload("the payload must be a JSON object")
     return value
@@ -72,7 +74,7 @@ def parse_loosely(payload: bytes) -> dict[str, object]:
     try:
         value = _LOOSE.decode(payload.decode("utf-8-sig"))
     except UnicodeDecodeError as error:
-        raise InvalidPayload(f"the payload is not UTF-8 from byte {error.start} on") from None
+        raise InvalidPayload(f"the payload is not UTF-8 at byte {error.start}") from None
     except json.JSONDecodeError as error:
         raise InvalidPayload(f"the payload is not JSON: {error}") from None
     if not isinstance(value, dict):
@@ -120,7 +122,7 @@ def _check_nesting(payload: bytes, depth_max: int) -> None:
     """Raise TooLarge if brackets are nested too deeply. Avoids a Python loop over the bytes, which would block the node."""
     levels = _STRING.sub(b"", payload).translate(_LEVELS, _NOT_BRACKETS)
     if max(accumulate(memoryview(levels).cast("b")), default=0) > depth_max:
-        raise TooLarge(f"the payload is nested deeper than {depth_max}")
+        raise TooLarge(f"the payload is nested more than {depth_max} levels deep")
 
 
 def _object_of_pairs(pairs: list[tuple[str, object]]) -> dict[str, object]:
@@ -136,14 +138,16 @@ def _object_of_pairs(pairs: list[tuple[str, object]]) -> dict[str, object]:
 
 def _integer(text: str) -> int:
     if len(text) > len(str(INTEGER_MAX)) + 1:
-        raise InvalidPayload("an integer of the payload exceeds 2**53 - 1; send it as a string if the schema says so")
+        raise InvalidPayload(
+            "an integer in the payload exceeds 2**53 - 1; send it as a string if the parameter's type allows that"
+        )
     return int(text)
 
 
 def _float(text: str) -> float:
     value = float(text) if len(text) <= _NUMBER_CHARACTERS_MAX else math.inf
     if not math.isfinite(value):
-        raise InvalidPayload("a number of the payload is out of range")
+        raise InvalidPayload("a number in the payload is out of range")
     return value
 
 

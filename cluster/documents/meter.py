@@ -305,4 +305,4 @@ def leave_call() -> None:
 def check_newer(semantics: int = 2) -> None:
     """Raise AttributeError if the running code predates runtime version `semantics`, as a node of that version would."""
     if METER.semantics < semantics:
-        raise AttributeError("this is newer than the code")
+        raise AttributeError("this feature is newer than the release that deployed the document's code: deploy the code again")

@@ -29,7 +29,7 @@ class Poll(Document, version=1):
     @on.construct
     def open(self, ctx: Command, question: str, options: list[str]) -> None:
         if len(options) < 2 or len(options) != len(dict.fromkeys(options)):
-            raise NoSuchOption("a poll has two options or more, and none twice")
+            raise NoSuchOption("a poll needs at least two options, without duplicates")
         self.owner, self.question, self.options = ctx.sender, question, options
 
     @on.message

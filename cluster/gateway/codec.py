@@ -178,7 +178,9 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
     acked_through = request.acked_through
     if not acked_through < sequence <= NUMBER_MAX:
         raise InvalidRequest(
-            "a write's sequence must be at least 1 and above acked_through", sequence=sequence, acked_through=acked_through
+            "a write's `sequence` must be at least 1 and greater than its `acked_through`",
+            sequence=sequence,
+            acked_through=acked_through,
         )
     number = _WRITES[kind]
     return Operation(request.id, number, space, key, principal, channel, payload, session, sequence, acked_through)
@@ -195,7 +197,9 @@ def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operatio
     id, sequence, acked_through = run.first_id, run.first_sequence, run.acked_through
     if not acked_through < sequence <= NUMBER_MAX - len(run.payloads):
         raise InvalidRequest(
-            "a write's sequence must be at least 1 and above acked_through", sequence=sequence, acked_through=acked_through
+            "a write's `sequence` must be at least 1 and greater than its `acked_through`",
+            sequence=sequence,
+            acked_through=acked_through,
         )
     return [
         Operation(id + place, _SEND, space, key, principal, channel, payload, session, sequence + place, acked_through)
@@ -383,7 +387,7 @@ def checked_arguments(arguments: bytes) -> bytes:
 def checked_version(version: int) -> int:
     """Validate the version number of a client's arguments. Raises InvalidRequest."""
     if version > NUMBER_MAX:
-        raise InvalidRequest("the arguments version must be at most 2^53-1")
+        raise InvalidRequest("the version number of the view arguments must be at most 2^53-1")
     return version
 
 

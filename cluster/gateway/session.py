@@ -284,7 +284,7 @@ class Session:
         ids = _ids_of(run)
         open_operations = self._open
         if not open_operations.isdisjoint(ids) or (self._watches and not self._watches.keys().isdisjoint(ids)):
-            raise InvalidRequest(f"an operation id from {ids.start} to {ids.stop - 1} is in use")
+            raise InvalidRequest(f"one of the operation ids from {ids.start} to {ids.stop - 1} is already in use")
         if ids.start == 0 or ids.stop > NUMBER_MAX:
             raise InvalidRequest(f"operation id {ids.start} is 0 or too large")
         try:

@@ -189,7 +189,7 @@ class WebSocketSessions:
         if earlier is None:
             return None
         if not earlier.is_of(caller):
-            raise PermissionDenied("this session belongs to another caller")
+            raise PermissionDenied("this session belongs to another client")
         return earlier.hand_over()
 
     def keep(self, name: bytes, connection: WebSocketConnection) -> None:
@@ -462,7 +462,7 @@ class WebSocketConnection:
         if self.site and self._caller is not None:
             try:
                 if not self._caller.spaces <= self._sessions.spaces_open_to(self.site):
-                    raise Unavailable("the spaces that this origin may use have changed: reopen the session")
+                    raise Unavailable("this origin may no longer use some of the session's spaces: reopen the session")
             except ClusterError as error:
                 self.fail(failure_of(error))
                 return

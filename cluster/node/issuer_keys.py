@@ -87,7 +87,9 @@ def _place_of_keys(body: bytes, issuer: str) -> str:
     if "{" in told.issuer:  # Entra's multi-tenant endpoints
         raise InvalidRequest(f"this URL is a multi-tenant endpoint; use {told.issuer!r} with the ID of your tenant")
     if told.issuer != issuer:
-        raise InvalidRequest(f"the issuer identifies itself as {told.issuer!r}, including in its tokens; use exactly that URL")
+        raise InvalidRequest(
+            f"the issuer identifies itself as {told.issuer!r} in its discovery document and its tokens; use exactly that URL"
+        )
     return told.jwks_uri
 
 

@@ -81,7 +81,7 @@ class PageMarker:
         if self._hook and self._hook in command.payload:
             os._exit(HOOK_EXIT_CODE)
         if self._halt_hook and self._halt_hook in command.payload:
-            raise ApplyHalted("the payload contains the text of the setting halt_hook")
+            raise ApplyHalted("the payload contains the trigger string of the halt_hook setting")
 
     def clear(self) -> None:
         """Mark that no command is running."""

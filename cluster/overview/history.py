@@ -58,7 +58,7 @@ async def holder_among(places: Mapping[str, Place], target: DocumentId) -> Ask:
         with contextlib.suppress(Unavailable, OutcomeUnknown):
             await ask_one(places[node], "GetStatus")
             return functools.partial(ask_one, places[node], timeout_s=CALL_TIMEOUT_S)
-    raise Unreached(f"no node with a replica of {target} answers: {', '.join(holders)}", "moot status")
+    raise Unreached(f"no node with a replica of {target} responded; tried {', '.join(holders)}", "moot status")
 
 
 async def read_history(

@@ -295,7 +295,9 @@ class Recovery:
             plan.check_within(agreed)
             idle = idle + 1 if _state_of(plan) == _state_of(before) else 0
         lacking = numbers([each.shard for each in plan.shards])
-        raise RecoveryInterrupted(f"still without a quorum: {lacking}", "the other shards are available", "NOT_DONE")
+        raise RecoveryInterrupted(
+            f"the recovery has not restored the quorum of {lacking}", "the other shards are available", "NOT_DONE"
+        )
 
     async def _bar(self, lost: Sequence[NodeId], plan: RecoveryPlan) -> None:
         """Have every survivor check the plan against its disk and fence the lost nodes.
@@ -392,8 +394,8 @@ async def _check_is_old(node: str, place: Place) -> None:
     status = await ask_one(place, "GetStatus")
     if not status.version.startswith(RELEASES_WITHOUT_CEILINGS):
         raise InvalidRequest(
-            f"{node} is reached through {place.address}, whose older release drops part of its survey. Pass --address with "
-            f"{node} or another node of release 0.4, and with no older one"
+            f"{node} is reached through {place.address}, which runs an older release and drops part of the node's report on "
+            f"its replicas. Pass --address with {node} or another node of release 0.4, and omit all older nodes"
         )
 
 

@@ -129,7 +129,7 @@ def next_step(
     old = status.on(leaving)
     new = status.on(joining)
     if leaving is not None and old is None and joining is not None and (new is None or new.replica not in status.voters):
-        raise InvalidRequest(f"{leaving} holds no replica of shard {status.shard}, so the move would add a replica")
+        raise InvalidRequest(f"cannot move a replica from {leaving}: it holds no replica of shard {status.shard}")
     if joining is not None and new is None:
         replica = ReplicaId(status.highest + 1)
         more = tuple(sorted((*status.learners, replica)))
@@ -142,12 +142,12 @@ def next_step(
         learners.discard(new.replica)
         voters.add(new.replica)
     elif new is not None and old is not None and old.replica in voters:
-        raise InvalidRequest(f"{new.node} is already a voter of shard {status.shard}, so the move would remove a replica")
+        raise InvalidRequest(f"cannot move a replica to {new.node}: it is already a voter of shard {status.shard}")
     if old is not None and old.replica in voters:
         voters.discard(old.replica)
         learners.add(old.replica)
         if not voters:
-            raise InvalidRequest(f"{old.node} holds the only voter of shard {status.shard}")
+            raise InvalidRequest(f"cannot remove the replica on {old.node}: it is the only voter of shard {status.shard}")
         successor = _successor(status, old, avoided)
         if status.leader == old.node and successor is not None:
             return Step(Action.TRANSFER, f"{old.node} must transfer leadership before it is removed", to=successor.node)
@@ -173,7 +173,7 @@ def next_replacement(status: ConfigurationStatus, lost: ReplicaId, node: NodeId,
     learners = set(status.learners)
     if lost in voters:
         if len(voters) == 1:
-            raise InvalidRequest(f"{node} held the only voter of shard {status.shard}")
+            raise InvalidRequest(f"cannot replace the lost replica on {node}: it was the only voter of shard {status.shard}")
         return _change(f"replica {lost} lost its log and is demoted to a learner", voters - {lost}, learners | {lost})
     if lost in learners:
         return _change(f"replica {lost} lost its log and is removed", voters, learners - {lost})
@@ -243,8 +243,8 @@ def check_move(status: ConfigurationStatus, leaving: NodeId, joining: NodeId) ->
         learner = next((member for member in status.members if not _votes(status, member)), None)
         if learner is not None:
             raise InvalidMove(
-                f"{learner.node} is already a learner: another move of shard {shard} is incomplete. Finish it, or undo it by "
-                f"moving from {learner.node} to a voter",
+                f"another move of shard {shard} is incomplete: {learner.node} is still a learner. Finish that move, or undo "
+                f"it by moving the replica from {learner.node} to a node that is a voter",
                 learner=learner.node,
             )
     elif new_votes and old_votes and not status.outgoing:

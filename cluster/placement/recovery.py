@@ -113,7 +113,7 @@ def plan_recovery(
         tuple(sorted(lost | earlier)), bool(begun & lost), removed, shards, dead, unrecorded, unreported, lowered=lowered
     )
     if plan.done and (electing := [each.shard for survey in survivors for each in survey.replicas if each.electing]):
-        raise StaleConfiguration(f"shard {min(electing)} has yet to elect its leader")
+        raise StaleConfiguration(f"shard {min(electing)} has not elected a leader yet")
     return plan if sources.ceilings is None else replace(plan, next_shard=next_shard, version=sources.ceilings.version + 1)
 
 
@@ -171,12 +171,15 @@ def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begu
 def _check_only_voters(shards: Sequence[ShardRecovery], sources: Sources) -> None:
     """Raise InvalidRequest unless these shards can be recovered although no node is lost."""
     if sources.ceilings is None:  # older releases reject the record of such a recovery
-        raise InvalidRequest("to recover a shard although no node is lost, restart all nodes with release 0.4")
+        raise InvalidRequest("recovering a shard when no node is lost requires release 0.4: upgrade all nodes first")
     for each in shards:
         if each.origin is Origin.ARCHIVE:
             raise InvalidRequest(f"the archive can replace shard {each.shard} only if a node is lost: omit --archive")
         if each.origin is Origin.NOTHING or each.voters != (each.source,):
-            raise InvalidRequest(f"shard {each.shard} has no sole voter to recover from: name the nodes that are lost")
+            raise InvalidRequest(
+                f"shard {each.shard} cannot be recovered without --lost, because it has no sole voter to recover from: name "
+                "the nodes that are lost"
+            )
 
 
 def _check_lost(

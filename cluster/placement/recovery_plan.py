@@ -231,7 +231,9 @@ class RecoveryPlan:
                 )
             if unnamed := set(each.forfeited).difference(*[told.forfeited for told in same + overlapping]):
                 what = f"{min(unnamed)} has more entries of shard {each.shard} than the plan keeps"
-                raise NothingSurvives(f"{what}, and the plan did not say that its copy is deleted", shards=each.shard)
+                raise NothingSurvives(
+                    f"{what}, and the confirmed plan did not include deleting that node's copy", shards=each.shard
+                )
             if not same and not (overlapping and overlapping[0].start <= each.start):
                 raise StaleConfiguration(f"shard {each.shard} has also lost its majority, but was not in the plan")
 

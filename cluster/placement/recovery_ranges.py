@@ -66,8 +66,8 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, 
     ceding = [each for each in planned.values() if each.cessions]
     if ceding and sources.ceilings is None:
         raise InvalidRequest(
-            f"the survivor of shard {ceding[0].shard} on {ceding[0].source} is from before a split. To give it a smaller "
-            "range, restart all surviving nodes with release 0.4"
+            f"the surviving replica of shard {ceding[0].shard} on {ceding[0].source} predates a split, and reducing its hash "
+            "range requires release 0.4: upgrade all surviving nodes first"
         )
     return list(planned.values())
 
@@ -210,7 +210,9 @@ class _Walk:
             found = replace(sources.empty(shard, at), end=min(limit, _next(self._archived, at)))
         owned_until, owner = self._furthest
         if owned_until > at and found.origin not in (Origin.SURVIVOR, Origin.PARENT):
-            raise StaleConfiguration(f"shard {owner} has the documents of shard {shard}, and has yet to split them off")
+            raise StaleConfiguration(
+                f"shard {owner} still holds the documents of shard {shard}, because it has not applied the split yet"
+            )
         self._cede(shard, at, creates=found.origin is Origin.PARENT)
         if found.origin is Origin.SURVIVOR:
             self._reaching.append((shard, found.end))

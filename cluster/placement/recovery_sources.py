@@ -207,7 +207,7 @@ class Sources:
         if replicas:
             what = "; ".join(f"{node}: {replica.unwell}" for node, replica in replicas.items())
             remedy = f"restart them; to give up their copies, {self.stopping(replicas)}"
-            raise NothingSurvives(f"no survivor of shard {shard} could serve ({what}): {remedy}", shards=shard)
+            raise NothingSurvives(f"no surviving replica of shard {shard} is usable ({what}): {remedy}", shards=shard)
         return None
 
     def newer_reserve(self, shard: ShardId, start: int, found: ShardRecovery | None) -> ShardRecovery | None:

@@ -32,7 +32,7 @@ _WIT: Final = files("cluster.wasm") / "moot.wit"
 def source_of(module: Path) -> Path:
     """Return the source file of a module. Raises WrongUsage if there is none."""
     if module.suffix != ".wasm":
-        raise WrongUsage(f"document.json names {module.name!r} as its module, not NAME.wasm", state="nothing was built")
+        raise WrongUsage(f"the module in document.json must be a .wasm file, not {module.name!r}", state="nothing was built")
     sources = [module.with_suffix(suffix) for suffix in SUFFIXES]
     found = [source for source in sources if source.is_file()]
     if not found:

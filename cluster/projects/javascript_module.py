@@ -79,7 +79,7 @@ def parts_of(component: bytes) -> dict[str, bytes]:
         exports = _exports(module)
         found.update({role: module for role, name in ROLES.items() if name in exports})
     if missing := ROLES.keys() - found.keys():
-        raise NotJoined(f"it has no module for {min(missing)}")
+        raise NotJoined(f"the component has no core module for {min(missing)}")
     return found
 
 

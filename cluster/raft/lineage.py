@@ -86,7 +86,10 @@ class Lineage:
     def check(self) -> None:
         """Raise InvalidRequest unless the numbers are consistent."""
         if len(self.lines) > len(self.forks) or self.line > LINE_MAX or any(a >= b for a, b in pairwise((0, *self.lines))):
-            raise InvalidRequest(f"timeline numbers must increase, be at most {LINE_MAX}, and each belong to a fork")
+            raise InvalidRequest(
+                f"timeline numbers must increase and be at most {LINE_MAX}, and there must not be more of them than branch "
+                "points"
+            )
 
 
 UNFORKED: Final = Lineage()

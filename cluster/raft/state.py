@@ -302,7 +302,8 @@ class State:
         """Delete the entries from `index` on, which conflict with the leader's. Raises StorageDamaged if any is committed."""
         if index <= self.commit_index:
             raise StorageDamaged(
-                f"the leader of term {self.term} conflicts with entry {index} (commit index {self.commit_index})"
+                f"the log of the leader of term {self.term} conflicts with committed entry {index} (commit index "
+                f"{self.commit_index})"
             )
         assert not self.unsaved_runs, "a step truncates before it appends"
         assert self.unsaved_truncate is None, "a step truncates once"

@@ -103,7 +103,8 @@ def audit(exported: dict[str, Any], who: Principal, index: int, payload: str | N
         raise InvalidRequest(f"command {wanted}.{index} is an operator's repair: choose a command that a client sent")
     if row["kind"] not in SAYING:
         raise InvalidRequest(
-            f"command {wanted}.{index} is of kind {row['kind']} and has no client payload: choose the command with the secret"
+            f"command {wanted}.{index} is of kind {row['kind']} and has no client payload: choose the command in which a "
+            "client sent the secret value"
         )
     program = Replay(exported).program(row["code_hash"])
     assert isinstance(program, DocumentProgram), "only user documents are exported"

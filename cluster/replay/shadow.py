@@ -250,7 +250,7 @@ class _Run:
     def _program(self, code_hash: bytes) -> Program:
         program = self._programs.get(code_hash)
         if program is None:
-            raise InvalidRequest(f"the code {code_hash.hex()[:12]} that a command ran is not available")
+            raise InvalidRequest(f"cannot replay a command: its code {code_hash.hex()[:12]} is not available")
         return program
 
     def _run_old(self, past: Past) -> Outcome:

@@ -181,7 +181,10 @@ def repaired(exported: dict[str, Any], order: bytes, who: Principal) -> tuple[Po
     payload = check_order(order, live.program.settings)
     expect = order_of(payload).expect
     if expect is not None and expect != (live.epoch, live.index):
-        raise PositionMoved(f"{exported['document']} is at {live.position}", current=live.position)
+        raise PositionMoved(
+            f"{exported['document']} is at position {live.position}, not at the position that the repair expects",
+            current=live.position,
+        )
     time_ms = max((row["time_ms"] for row in exported["commands"]), default=0)
     invocation = Invocation(REPAIR_CHANNEL, payload, who, time_ms, NO_SEED, live.index + 1)
     before = instance.state()

@@ -475,7 +475,9 @@ def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> Bas
     """Decode the `end` object of a base. Raises ArchiveDamaged if any object of the base is missing."""
     end = decode_end(body, cluster, base)
     if end.lineage.line != base.line:
-        raise ArchiveDamaged(f"{base.end} belongs to timeline {end.lineage.line}", object=base.end)
+        raise ArchiveDamaged(
+            f"{base.end} belongs to timeline {end.lineage.line}, which differs from the timeline in its name", object=base.end
+        )
     for number in range(end.objects):
         if base.records(number) not in names:
             raise ArchiveDamaged(f"{base.records(number)} is missing", object=base.records(number))

@@ -28,8 +28,8 @@ def check_objections(objections: Mapping[str, str]) -> None:
     if objections:
         node, why = min(objections.items())
         raise ForeignArchive(
-            f"{node} has rejected its archive ({why}). Recover from the survivors alone by omitting --archive. "
-            f"If {node} uses a different archive than the one you passed, configure that one on {node} and restart it",
+            f"{node} has stopped writing to its archive ({why}). Recover from the survivors alone by omitting --archive. If "
+            f"{node} uses a different archive than the one you passed, configure that one on {node} and restart it",
             node=node,
         )
 
@@ -67,7 +67,9 @@ class Provenance:
             if why := next(self._contradictions(each), ""):
                 raise ForeignArchive(f"the archive holds a different history than {node}: {why}. {_WAY_ON}", node=node)
         if not self._is_confirmed(list(evidence.values())):
-            raise ForeignArchive(f"no survivor can confirm that the archive holds its history. {_WAY_ON}", node="")
+            raise ForeignArchive(
+                f"no surviving node can confirm that the archive holds this cluster's history. {_WAY_ON}", node=""
+            )
 
     def _contradictions(self, evidence: Evidence) -> Iterator[str]:
         if evidence.refuted:

@@ -82,7 +82,7 @@ def compare(worlds: Sequence[Recording], secrets: Sequence[object]) -> None:
         )
     for other, secret in zip(others, secrets[1:], strict=True):
         if found := difference(first, other, (f"with {secrets[0]!r}", f"with {secret!r}")):
-            raise Leak(f"{first.viewer} can tell {secrets[0]!r} from {secret!r}\n{found}")
+            raise Leak(f"{first.viewer} can distinguish the secret {secrets[0]!r} from {secret!r}\n{found}")
 
 
 def difference(one: Recording, other: Recording, labels: tuple[str, str]) -> str:

@@ -298,7 +298,7 @@ class ShardLog:
     def _check_terms(self) -> None:
         """Check that the terms in META are consistent with the entries in LOG."""
         if self._term_starts and self._term_starts[-1] > self._last_index:
-            raise self._damaged(f"log ends at {self._last_index}, but a term began at {self._term_starts[-1]}")
+            raise self._damaged(f"the log ends at index {self._last_index}, but a term begins at index {self._term_starts[-1]}")
         self._check_first_term()
         if self._last_index > self._snapshot.index and self._hard_state.term < self._terms[-1]:
             raise self._damaged(f"an entry has term {self._terms[-1]}, but the hard state has term {self._hard_state.term}")

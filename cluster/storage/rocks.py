@@ -669,7 +669,7 @@ def _check_synced(path: Path, database: Rdict) -> None:
     if last < noted:
         database.close()
         raise StorageDamaged(
-            f"the end of the write-ahead log in {path} is missing: it stops at change {last}, but change {noted} was synced",
+            f"the end of the write-ahead log in {path} is missing: it stops at sequence number {last}, but {noted} was synced",
             path=str(path),
         )
 

@@ -100,7 +100,11 @@ def find_cuts(directory: Path, noted: int) -> list[Cut]:
         if cuts:
             assert expected is not None
             if was_synced(expected, synced) if process else first is not None:
-                raise StorageDamaged(f"write-ahead log {cuts[0].path.name} is torn, but {path.name} follows it", file=path.name)
+                raise StorageDamaged(
+                    f"write-ahead log {cuts[0].path.name} ends in a torn write, but is not the last log: {path.name} follows "
+                    "it",
+                    file=path.name,
+                )
             cuts.append(Cut(path, 0))
             continue
         walk = walk_log(data, synced if process else None)
@@ -111,7 +115,8 @@ def find_cuts(directory: Path, noted: int) -> list[Cut]:
         known = was_synced(expected, synced) if process and expected is not None else _goes_on(data, walk.broken)
         if known or not _is_lost(data, walk.broken):
             raise StorageDamaged(
-                f"write-ahead log {path.name} is corrupt at byte {walk.broken}, which is not in an unsynced tail",
+                f"write-ahead log {path.name} is corrupt at byte {walk.broken}, and an unsynced write cannot explain the "
+                "damage",
                 file=path.name,
                 offset=walk.broken,
             )

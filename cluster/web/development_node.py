@@ -419,7 +419,7 @@ class DevelopmentNode:
                 except (PermissionDenied, InvalidArguments) as error:
                     views.append({"view": None, "ended": error_body(error)})
             return {"step": step, "position": str(each.position), "views": views}
-        raise InvalidRequest(f"the document has no step {step}")
+        raise InvalidRequest(f"the document's history has no command number {step}")
 
     def _arguments_of(self, who: str, document: DocumentId) -> bytes:
         viewer = self._viewers.get((who, document))

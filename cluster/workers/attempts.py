@@ -91,7 +91,9 @@ async def _run(job: Job, limit: timedelta) -> Any:
     """Call the function. Propagates the errors of `call`."""
     function = job.function
     if job.backend.ledger.abandoned[function.name] >= ABANDONED_MAX:
-        raise RuntimeError(f"{ABANDONED_MAX} earlier calls are still stuck: set a timeout on the function's requests")
+        raise RuntimeError(
+            f"{ABANDONED_MAX} earlier calls of this function are still stuck: set a timeout on the requests that it makes"
+        )
     try:
         return await call(function.function, function.arguments(job.request, job.ask), limit)
     except Abandoned as abandoned:

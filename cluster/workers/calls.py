@@ -59,7 +59,7 @@ async def call(function: Callable[..., Any], arguments: tuple[Any, ...], limit: 
             finally:
                 waiting.cancel()
             if not thread.done():
-                raise Abandoned(f"gave up {cause}; the thread cannot be stopped", thread)
+                raise Abandoned(f"the call was abandoned {cause}; its thread cannot be stopped", thread)
             value, error = thread.result()
             if error is not None:
                 raise error

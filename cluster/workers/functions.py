@@ -176,9 +176,9 @@ def worker(
         raise InvalidName(f"@worker requires a principal, such as payments@acme, not {principal!r}")
     Principal.parse(principal)
     if not timedelta() < timeout <= TIMEOUT_MAX:
-        raise ValueError(f"timeout must be positive and at most {TIMEOUT_MAX}")
+        raise ValueError(f"`timeout` must be positive and at most {TIMEOUT_MAX}")
     if within is not None and within <= timedelta():
-        raise ValueError("within must be positive")
+        raise ValueError("`within` must be a positive duration")
 
     def made(function: Callable[P, R]) -> Function[P, R]:
         return Function(function, principal, retry, within, timeout)
@@ -210,4 +210,4 @@ def encoded(answer: object) -> bytes:
 def _plain(value: object) -> object:
     if isinstance(value, Record | Principal):
         return json_form(value)
-    raise TypeError(f"{type(value).__name__} is no answer: return a Record or a plain value")
+    raise TypeError(f"{type(value).__name__} is not a valid answer type: return a Record or a plain value")

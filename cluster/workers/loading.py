@@ -103,7 +103,9 @@ def _module(file: Path) -> ModuleType:
         parts.insert(0, folder.name)
         folder = folder.parent
     if any("." in part for part in parts):
-        raise ValueError(f"{file} cannot be imported, because a name in its path has a dot: rename it, or delete a copy")
+        raise ValueError(
+            f"{file} cannot be imported, because a name in its path has a dot: rename it, or delete it if it is a stray copy"
+        )
     if str(folder) not in sys.path:
         sys.path.insert(0, str(folder))
     module = import_module(".".join(parts))

@@ -160,7 +160,7 @@ def test_an_impossible_repair_is_refused_before_the_cluster_is_asked(home: Path)
     fits = '[{"op": "replace", "path": "/turn", "value": 7}]'
     for patch, reason, more, why in (
         ('[{"op": "replace", "path": "/turn", "value": "x"}]', "why", (), "operation 0"),
-        ('[{"op": "replace", "path": "/nothing", "value": 1}]', "why", (), "declares no field"),
+        ('[{"op": "replace", "path": "/nothing", "value": 1}]', "why", (), "has no field"),
         (fits, "", (), "requires a reason"),
         (fits, "why", ("--expect-position", "1.1"), "is at 1.5"),
         (fits, "why", ("--expect-position", "here"), "is not a position"),

@@ -27,7 +27,7 @@ def test_a_component_of_another_form_stays_what_it_is(
     monkeypatch.setattr(sys, "argv", ["", "wasm-merge", "wasm-opt", sys.executable, *COPY, str(source), str(module)])
     assert javascript_module.main() == 0
     assert module.read_bytes() == source.read_bytes()
-    assert "it has no module for memory" in capsys.readouterr().err
+    assert "no core module for memory" in capsys.readouterr().err
 
 
 def test_errors_of_the_compiler_are_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -74,7 +74,7 @@ def test_errors_of_the_compiler_are_a_failure(tally: Path, monkeypatch: pytest.M
     monkeypatch.setattr(wasm, "build_command", lambda source, module: [sys.executable, "-c", "raise SystemExit(1)"])
     refused = called("wasm", "build", cwd=tally)
     assert refused.code == 2
-    assert "tally.c was not built" in refused.err
+    assert "the build of tally.c failed" in refused.err
 
 
 @pytest.mark.parametrize(

@@ -143,7 +143,7 @@ async def test_a_hung_function_frees_its_slot_and_its_late_value_is_undone_unles
     cluster.hand_out()
     cluster.hand_out("8", b'"hello"')
     await cluster.until(lambda: cluster.events)
-    assert "the thread cannot be stopped" in cluster.told[0]
+    assert "thread cannot be stopped" in cluster.told[0]
     cluster.now += late
     go_on.set()
     await cluster.working.stop(60)

@@ -95,7 +95,7 @@ async def test_it_sends_and_reads(installed: Path) -> None:
 
 async def test_it_says_where_documents_are(installed: Path) -> None:
     told = await run(installed, "try:\n    from moot import Document\nexcept ImportError as error:\n    print(error)")
-    assert told == "Document is for documents: install `moot` in place of `moot-client`\n"
+    assert told == "Document is needed only to write documents and is not in `moot-client`: install `moot` instead\n"
 
 
 def test_it_runs_on_other_systems() -> None:

@@ -239,7 +239,7 @@ def status_with(
         (status_with(), N4, N5, "n4 has no replica of shard 7; its replicas are on n1, n2, n3"),
         (status_with(), N1, N2, "n2 already has a replica"),
         (status_with(learners="4"), N4, N5, "n4 is only a learner"),
-        (status_with(learners="4"), N1, N5, "n4 is already a learner"),
+        (status_with(learners="4"), N1, N5, "n4 is still a learner"),
         (status_with(learners="4"), N5, N4, "n5 is not a voter"),
         (status_with(learners="45"), N5, N4, "is not a voter"),
     ],

@@ -35,7 +35,9 @@ def check_refused(store: Store, lost: list[str], why: str) -> None:
     assert not any(each.archived for each in recover(store.world, *lost).shards)
 
 
-@pytest.mark.parametrize(("restart", "why"), [(False, "has rejected its archive"), (True, "has found archived commands")])
+@pytest.mark.parametrize(
+    ("restart", "why"), [(False, "has stopped writing to its archive"), (True, "has found archived commands")]
+)
 def test_the_verdict_of_a_survivor_refuses_the_archive(restart: bool, why: str) -> None:
     world, store = gone_back(10)
     store.run(3_000)
@@ -84,7 +86,7 @@ def test_an_archive_for_which_nothing_speaks_is_refused() -> None:
     world, own, client = started()
     add(client, own, 2)
     store.world = world
-    check_refused(store, lose_majority(world), "no survivor can confirm")
+    check_refused(store, lose_majority(world), "no surviving node can confirm")
 
 
 def test_an_archive_without_an_id_is_confirmed_by_its_entries() -> None:

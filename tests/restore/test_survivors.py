@@ -67,7 +67,7 @@ def test_a_survivor_that_missed_much_gets_it_from_the_archive(had: str) -> None:
     with pytest.raises(QuorumStands):
         core.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
     core.recovery.bar(names(*lost))
-    with pytest.raises(StaleConfiguration, match="do not follow"):
+    with pytest.raises(StaleConfiguration, match="do not directly follow"):
         core.archived_replicas.append(shard, LogIndex(0), newest, world.now_ms)
     assert catch_up(store, survivor, lost)[shard] >= 31
     assert catch_up(store, survivor, lost) == {}

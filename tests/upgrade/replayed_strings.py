@@ -31,6 +31,10 @@ SYSTEM_DOCUMENT = (
 HANDLER_RUNTIME = tuple(f"documents/{package}/*.py" for package in ("state", "sandbox", "handlers", "http", "portable"))
 """The modules that run inside a handler, which can catch their exceptions."""
 
+OUTSIDE_HANDLERS = ("documents/state/operator_patch.py", "documents/state/patch.py")
+"""The exceptions to `HANDLER_RUNTIME`. No handler can catch their errors: an invalid repair is rejected without an outcome, and
+an invalid patch from a WebAssembly guest fails the command, whose answer then holds only an error ID."""
+
 PARTS_OF_REFUSALS = {"documents/http/multipart.py": "", "documents/http/requests.py": "_misfit"}
 """Code that builds parts of a `BadRequest` message: a function, or the whole module."""
 
@@ -112,9 +116,9 @@ def subclasses(base):
         yield from subclasses(subclass)
 
 
-def trees(*patterns):
+def trees(*patterns, without=()):
     for pattern in patterns:
-        paths = list(SOURCE.glob(pattern))
+        paths = [path for path in SOURCE.glob(pattern) if path.relative_to(SOURCE).as_posix() not in without]
         assert paths, f"no module matches {pattern}"
         yield from (ast.parse(path.read_text(encoding="utf-8")) for path in paths)
 
@@ -122,7 +126,7 @@ def trees(*patterns):
 def replayed_strings():
     """Return one line for each string: its kind or exception class, and its template."""
     found = {pair for tree in trees(*SYSTEM_DOCUMENT) for pair in of_system_document(tree)}
-    found |= {pair for tree in trees(*HANDLER_RUNTIME) for pair in of_handler_runtime(tree)}
+    found |= {pair for tree in trees(*HANDLER_RUNTIME, without=OUTSIDE_HANDLERS) for pair in of_handler_runtime(tree)}
     found |= {pair for tree in trees("documents/**/*.py") for pair in limits(tree)}
     for module, function in PARTS_OF_REFUSALS.items():
         (tree,) = trees(module)

@@ -99,7 +99,7 @@ def test_mistakes_are_told_at_once() -> None:
         worker(len)  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="at most 0:55:00"):
         worker("a@b", timeout=timedelta(hours=1))
-    with pytest.raises(ValueError, match="within must be positive"):
+    with pytest.raises(ValueError, match="`within` must be a positive"):
         worker("a@b", within=timedelta())
     with pytest.raises(ValueError, match="first <= most"):
         Backoff(first=5, most=1)

@@ -161,7 +161,7 @@ def _command(
     try:
         record = decode_record(body)
         if record.chain != live.chain:
-            raise StorageDamaged("its chain hash differs")
+            raise StorageDamaged("the checkpoint has a different hash chain")
         replica.programs.get(record.code_hash).load(document, record.state)
     except StorageDamaged as error:
         raise Unavailable(

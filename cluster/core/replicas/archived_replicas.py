@@ -98,7 +98,7 @@ class ArchivedReplicas:
         """
         context = self._context
         if not context.barred:
-            raise InvalidRequest("cannot install a base: no node is fenced here, so no shard has lost its quorum")
+            raise InvalidRequest("cannot install a base backup outside a recovery: this node has not fenced any lost nodes")
         self._survivors.check_covered([continuation])
         if order.shard not in context.replicas and order.shard not in self._held.reopening:
             shard = Shard(order.shard, order.start, order.end, 1, ())
@@ -197,7 +197,7 @@ class ArchivedReplicas:
             known = run.first_index  # Raft's Log Matching Property
         if recovered != raft.configuration.lineage.fork or run.first_index > known + 1:
             raise StaleConfiguration(
-                f"the entries do not follow entry {known}, the last known entry of shard {shard}", index=known
+                f"the received entries do not directly follow entry {known}, the last known entry of shard {shard}", index=known
             )
         if line:
             _, run = _forked(raft.configuration, run, line)

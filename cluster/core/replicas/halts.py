@@ -161,7 +161,10 @@ class Halts:
             raise Unavailable(f"the other replicas of shard {replica.id} have not replied yet", retry_after_ms=500)
         query = halt.query
         if applied := halt.nodes_with(now_ms, Progress.APPLIED):
-            raise CommandApplied(f"entry {query.index} is applied on {', '.join(applied)}, so the halted replicas are rebuilt")
+            raise CommandApplied(
+                f"entry {query.index} was already applied on {', '.join(applied)}, so the halted replicas will be rebuilt "
+                "instead"
+            )
         if remedy is Remedy.REBUILD:
             raise InvalidRequest(
                 f"the replica of shard {replica.id} on {replica.node} is not a voter; send the request to a voter"

@@ -268,7 +268,8 @@ class ReplicaLifecycle:
         known = (item.replica, self._node) in raft.committed_configuration.places
         if known and item.index <= raft.committed_configured_index:
             raise InvalidRequest(
-                f"replica {item.replica} of shard {item.shard} is still a member at or after entry {item.index}"
+                f"cannot remove replica {item.replica} of shard {item.shard}: the configuration at or after entry "
+                f"{item.index} still includes it"
             )
         self._remove(item.shard, item.term, item.leader)
 

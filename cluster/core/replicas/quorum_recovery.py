@@ -293,7 +293,8 @@ class QuorumRecovery:
             raise NothingSurvives(f"this replica of shard {order.shard} is unusable: {now.unwell}", shards=order.shard)
         if (now.last_term, now.last_index) != (order.last_term, order.last_index):
             raise StaleConfiguration(
-                f"the log of shard {order.shard} now ends at {now.last_index} instead of {order.last_index}: plan again",
+                f"the log of shard {order.shard} now ends at {now.last_index} instead of {order.last_index}, so the recovery "
+                "must be planned again",
                 index=now.last_index,
             )
         if order.replica <= now.highest or order.term <= now.term:

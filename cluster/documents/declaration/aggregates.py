@@ -319,7 +319,7 @@ def _check_public(declared: Declared, exported: StateType) -> None:
     kind, by = exported.without_none, declared.by
     if isinstance(kind, MembersType) and by in kind.fields and not (declared.disclose or is_public(kind, by)):
         told = f"{declared.kind} cannot use {by}: it is not public, and repeated queries could reveal its values"
-        raise ValueError(f"{told}. If every caller of the aggregate may see them, write disclose=True")
+        raise ValueError(f"{told}. If everyone who may query the aggregate may see these values, write disclose=True")
     if declared.of is not None:
         _check_public(declared.of, exported)
 
@@ -349,17 +349,19 @@ def _order(name: str, declared: DeclaredIndex, exported: StateType, kinds: dict[
     for by in declared.by:
         kinds[by] = _kind_of(Declared("index", by), exported, _SORTED)
         if not is_public(exported.without_none, by):
-            raise ValueError(f"index cannot use {by}: it is not public, and page queries could reveal its values")
+            raise ValueError(f"an index cannot use {by}: it is not public, and page queries could reveal its values")
         fields[by] = kind = kinds[by].without_none
         if isinstance(kind, LiteralType) and len({type(option) for option in kind.options.values()}) > 1:
-            raise ValueError(f"index cannot use {kind.name}: values of different types have no order")
+            raise ValueError(f"an index cannot use {kind.name}: values of different types have no order")
     if len(fields) < len(declared.by):
-        raise ValueError("index names a field twice")
+        raise ValueError("an index cannot list the same field twice")
     if declared.of:
         kinds[declared.of] = _kind_of(Declared("index", declared.of), exported, (StateType,))
         people = kinds[declared.of].without_none
         if not isinstance(people.item if isinstance(people, _SEVERAL) else people, PrincipalType):
-            raise ValueError(f"of={declared.of!r} needs a Principal, or a list or set of them, not {people.name}")
+            raise ValueError(
+                f"of={declared.of!r} must name a field that holds a Principal, or a list or set of them, not {people.name}"
+            )
     return Order(name, fields, declared.of, partial(public_part, exported, viewing=True))
 
 

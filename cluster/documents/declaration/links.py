@@ -108,7 +108,7 @@ class Linked:
             if not self._link.many:
                 found = [] if given is None or given == "" else [given]
             elif type(given) in (str, Principal):
-                raise TypeError("`keys` must return several keys, such as a list: use `link` for a single document")
+                raise TypeError("`keys` must return a collection of keys, such as a list: use `link` for a single document")
             else:
                 found = list(islice(given, KEYS_MAX + 1))
             keys = list(map(target_of, found))

@@ -349,7 +349,7 @@ def _check_files(files: Iterable[tuple[str, bytes]], bytes_max: int) -> None:
         count += 1
         parts = path.split("/")
         if path <= before or "\\" in path or any(part in ("", ".", "..") for part in parts):
-            raise InvalidBundle(f"path {path!r} is out of order, or not a plain relative path")
+            raise InvalidBundle(f"path {path!r} is not a plain relative path, or the bundle's paths are not sorted")
         if path.endswith(".py") and not _PYTHON_PATH.match(path):
             raise InvalidBundle(f"path {path!r} cannot be imported: its parts must be identifiers")
         if len(path.encode()) > PATH_BYTES_MAX or len(content) > bytes_max:

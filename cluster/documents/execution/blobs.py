@@ -230,7 +230,7 @@ class DocumentBlobs:
                 content = stored[blob.hash] = content_of(blob)
                 self._journal.size += stored_size((content,))
             if is_file(blob) != isinstance(content, int):
-                raise ValueError(f"blob {blob.hash} of {blob.size} bytes is stored in the wrong place for its size")
+                raise ValueError(f"blob {blob.hash} of {blob.size} bytes is stored inline but should be a file, or the reverse")
             if not isinstance(content, int):
                 provide(blob, content)
             named.add(blob.hash)

@@ -201,7 +201,9 @@ class DocumentProgram:
         """Return the channel through which clients increment a Tally. Raises UnknownChannel."""
         found = self.declaration.channels.get(name)
         if found is None or not isinstance(found.function, Adding):
-            raise UnknownChannel(f"{self.declaration.cls.__name__} has no Tally {name!r} with add=")
+            raise UnknownChannel(
+                f"{self.declaration.cls.__name__} has no Tally {name!r} that clients may increment (declared with add=)"
+            )
         return found
 
     def handler(self, channel: str, payload: bytes) -> Channel:

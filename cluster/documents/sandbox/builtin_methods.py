@@ -259,7 +259,7 @@ def _of_type(kind: type, name: str) -> Any:
 def _replace_in_date(value: date, /, *parts: Any, **named: Any) -> date:
     """The unbound `date.replace`. Python 3.11's own version reads uninitialized memory when it is given a datetime."""
     if not isinstance(value, date):
-        raise TypeError("date.replace takes a date")
+        raise TypeError("date.replace() must be called on a date")
     return value.replace(*parts, **named)
 
 
@@ -356,7 +356,7 @@ def _decode(value: bytes, /, encoding: str = "utf-8", errors: str = "strict") ->
 
 def _check_encoding(encoding: str, errors: str) -> None:
     if encoding.lower() not in ("utf-8", "utf8", "ascii") or errors != "strict":
-        raise ValueError("only strict utf-8 and ascii are supported in this document")
+        raise ValueError("code deployed by release 0.1 can use only utf-8 and ascii, with errors='strict'")
 
 
 _RECLASSIFIED: Final = {

@@ -102,7 +102,7 @@ def power_of_format_1(base: Any, exponent: Any) -> float:
     if exponent == 0.5 and base >= 0:
         return math.sqrt(base)
     if exponent != int(exponent) or abs(exponent) > 2048:
-        raise ValueError("a float can only be raised to an integer up to 2048, or to 0.5")
+        raise ValueError("the exponent of a float must be 0.5, or an integer from -2048 to 2048")
     charge(8)
     result, square, left = 1.0, float(base), abs(int(exponent))
     while left:

@@ -68,7 +68,9 @@ def check_media_type(text: object) -> str:
     if type(text) is not str:
         raise expected("a media type as text", text)
     if len(text) > MEDIA_TYPE_CHARACTERS_MAX or not _MEDIA_TYPE.match(text):
-        raise ValueError(f"a media type is like image/png, in lower case, of at most {MEDIA_TYPE_CHARACTERS_MAX} characters")
+        raise ValueError(
+            f"a media type must be lower case, such as image/png, and have at most {MEDIA_TYPE_CHARACTERS_MAX} characters"
+        )
     return text
 
 
@@ -139,7 +141,7 @@ class Blob(BlobReference):
         if type(data) is not bytes:
             raise expected("bytes", data)
         if len(data) > BLOB_BYTES_MAX:
-            raise ValueError(f"a blob has at most {BLOB_BYTES_MAX} bytes, not {len(data)}")
+            raise ValueError(f"a blob must be at most {BLOB_BYTES_MAX} bytes, not {len(data)}")
         check_media_type(media_type)
         charge_items(len(data))
         _put(self, hashlib.sha256(data).hexdigest(), len(data), media_type)
@@ -240,7 +242,7 @@ class BlobType(StateType):
             raise expected("a blob", plain)
         hash, size = plain["hash"], plain["size"]
         if type(hash) is not str or not is_blob_hash(hash) or type(size) is not int or not 0 <= size <= FILE_BYTES_MAX:
-            raise ValueError("expected the hash and the size of a blob")
+            raise ValueError("expected a blob with a valid hash and size")
         media_type = check_media_type(plain["media_type"])
         if size > BLOB_BYTES_MAX:
             return _file(hash, size, media_type)
@@ -263,7 +265,7 @@ class BlobType(StateType):
         if METER.uploads and "upload" in value:
             return self._from_upload(value)
         if not {"data"} <= value.keys() <= {"data", "media_type"}:
-            raise ValueError('a blob is sent as {"data": base64, "media_type": text}, or as what its upload has answered')
+            raise ValueError('a blob must be {"data": base64, "media_type": string}, or the object that its upload returned')
         text = value["data"]
         if type(text) is str and len(text) > 4 * (BLOB_BYTES_MAX + 2) // 3 + 4:
             raise too_large()
@@ -275,10 +277,10 @@ class BlobType(StateType):
     def _from_upload(self, value: dict[str, Any]) -> Blob:
         upload = value["upload"]
         if type(upload) is not str or not _UPLOAD.match(upload):
-            raise ValueError("an uploaded file is sent as its upload has answered")
+            raise ValueError("an uploaded file must be sent as the unmodified object that its upload returned")
         blob = self.from_plain({name: part for name, part in value.items() if name != "upload"})
         if not is_file(blob):
-            raise ValueError(f"a file of at most {BLOB_BYTES_MAX} bytes is sent with its data")
+            raise ValueError(f"a file of at most {BLOB_BYTES_MAX} bytes must be sent inline, in `data`")
         return _file(blob.hash, blob.size, blob.media_type, upload)
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
@@ -380,7 +382,7 @@ class BlobStoreType(StateType):
             raise expected(self.name, plain)
         for hash, data in plain.items():
             if type(hash) is not str or not is_blob_hash(hash) or type(data) not in (bytes, int):
-                raise ValueError("expected bytes by their hash")
+                raise ValueError("expected a map from blob hashes to contents")
         return BlobStore(plain)
 
     def plain_to_json(self, plain: Any) -> dict[str, int]:

@@ -407,7 +407,7 @@ class DictType(StateType):
     def _made(self, value: Any, items: dict[Any, Any]) -> Dict[Any, Any]:
         """Build a Dict from `items`, which were validated from the author's `value`."""
         if len(items) != len(value):
-            raise ValueError("two keys of the dictionary are the same")
+            raise ValueError("the dictionary has a duplicate key")
         charge_copied(2 * len(items))
         made: Dict[Any, Any] = Dict(self, items)
         if isinstance(value, Dict):
@@ -441,7 +441,7 @@ class DictType(StateType):
         from_key, from_value = self.key.from_wire_key, self.value.from_json
         items = {from_key(key): from_value(item, depth + 1) for key, item in value.items()}
         if len(items) != len(value):  # for example, "1.0" and "1.00"
-            raise ValueError("two keys of the dictionary are the same")
+            raise ValueError("the dictionary has a duplicate key")
         return Dict(self, items)
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:

@@ -72,7 +72,7 @@ class FrozenType(MembersType):
     def _admit(self, name: str, value: Any, depth: int) -> Any:
         try:
             if value is ABSENT:
-                raise ValueError("it has not been set")
+                raise ValueError("the field has not been set")
             return self.fields[name].admit(value, depth + 1)
         except (TypeError, ValueError) as error:
             raise located(error, f"{self.name}.{name}") from None

@@ -192,7 +192,7 @@ def hand_out(value: Any, lifetime: Lifetime | None) -> Any:
 def check_depth(depth: int) -> None:
     """Raise ValueError if a value at this depth may not have children."""
     if depth >= DEPTH_MAX:
-        raise ValueError(f"values are nested more than {DEPTH_MAX} deep")
+        raise ValueError(f"values are nested more than {DEPTH_MAX} levels deep")
 
 
 def check_immutable(depth: int, parts: int) -> None:

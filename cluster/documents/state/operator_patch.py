@@ -59,7 +59,7 @@ def check_operations(patch: object, *, puts: bool = False, most: int = OPERATION
             raise ValueError(f"operation {place} must be an object with `op` and `path`")
         wanted = _MEMBERS.get("replace" if puts and operation["op"] == PUT else operation["op"])
         if wanted is None:
-            raise ValueError(f"operation {place}: {operation['op']!r} is none of {', '.join(_MEMBERS)}")
+            raise ValueError(f"operation {place}: unknown op {operation['op']!r}; expected one of {', '.join(_MEMBERS)}")
         if operation.keys() != wanted:
             raise ValueError(f"operation {place}: {operation['op']} must have exactly the members {', '.join(sorted(wanted))}")
         if not isinstance(operation["path"], str) or not operation["path"].startswith("/"):
@@ -114,7 +114,7 @@ def _misfit(place: int, operation: dict[str, Any], error: Exception) -> ValueErr
 def _write(root: StateRoot, steps: list[str], operation: dict[str, Any]) -> None:
     field = steps[0]
     if field.startswith("-") or field not in root.names():
-        raise ValueError(f"the class declares no field {field!r}")
+        raise ValueError(f"the document has no field {field!r}")
     holder: Any = root
     for step in steps[:-1]:
         holder = _inside(holder, step)
@@ -189,7 +189,7 @@ def _row_name(table: Table[Any], step: str) -> Any:
 
 def _index(step: str, size: int) -> int:
     if not step.isascii() or not step.isdigit() or (len(step) > 1 and step[0] == "0"):
-        raise ValueError(f"{step!r} is no index")
+        raise ValueError(f"{step!r} is not a valid array index")
     if int(step) >= size:
         raise IndexError(f"index {step} is out of range for an array of length {size}")
     return int(step)
@@ -202,7 +202,7 @@ def _test(holder: Any, step: str, value: Any) -> None:
     """Apply `test`. The error omits the actual value, because more users may be able to read the error than the state."""
     found = _type_at(holder, step).to_json(_inside(holder, step))
     if not (_equal if METER.semantics >= 2 else same)(found, value):
-        raise ValueError("the test failed: the current value is different")
+        raise ValueError("the `test` operation failed: the current value is different")
 
 
 def _equal(one: Any, other: Any) -> bool:
@@ -284,7 +284,7 @@ def _put_row(table: Table[Any], step: str, value: Any, *, new: bool | None) -> N
         return
     name = _row_name(table, step)
     if table._key_field is not None and row.__dict__[table._key_field] != name:
-        raise ValueError(f"the row's {table._key_field!r} is not the name in the path")
+        raise ValueError(f"the row's key field {table._key_field!r} does not match the key in the path")
     if new is None:
         new = name not in table
     elif new is (name in table):

@@ -45,7 +45,7 @@ def apply_patch(view: Any, patch: Patch) -> Any:
         try:
             _apply(holder, ["", *steps_of(operation["path"])], operation, owned)
         except (KeyError, IndexError, TypeError) as error:
-            raise ValueError(f"the operation {operation!r} does not fit the view") from error
+            raise ValueError(f"the operation {operation!r} cannot be applied to the view") from error
     return holder[""]
 
 
@@ -66,7 +66,7 @@ def _apply(holder: Any, steps: list[str], operation: dict[str, Any], owned: dict
     if name == "splice":
         text, at, delete = parent[last], operation["at"], operation["delete"]
         if not isinstance(text, str) or not 0 <= at <= at + delete <= len(text):
-            raise IndexError("the splice is outside the text")
+            raise IndexError("the splice is out of range for the text")
         parent[last] = text[:at] + operation["insert"] + text[at + delete :]
     elif name == "remove":
         del parent[last]
@@ -87,10 +87,10 @@ def _index(array: list[Any], step: str, append: bool) -> int:
     if append and step == "-":
         return len(array)
     if not step.isascii() or not step.isdigit() or (len(step) > 1 and step[0] == "0"):
-        raise TypeError(f"{step!r} is no index")
+        raise TypeError(f"{step!r} is not a valid array index")
     index = int(step)
     if index > len(array) - (0 if append else 1):
-        raise IndexError(f"index {index} is outside the array")
+        raise IndexError(f"index {index} is out of range for the array")
     return index
 
 

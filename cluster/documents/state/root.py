@@ -225,9 +225,9 @@ class StateRoot(Node):
         try:
             plains = _decode(data)
         except (msgspec.DecodeError, RecursionError) as error:
-            raise ValueError(f"not a dump: {error}") from None
+            raise ValueError(f"invalid serialized state: {error}") from None
         if type(plains) is not dict:
-            raise ValueError("not a dump: expected a map of fields")
+            raise ValueError("invalid serialized state: expected a map of fields")
         if sources is None:
             unknown = [name for name in plains if name not in self._specs]
             if unknown:

@@ -61,7 +61,7 @@ class IntType(KeyType):
             value = int.__int__(value)
         if INT_MIN <= value <= INT_MAX:
             return value  # type: ignore[no-any-return]
-        raise ValueError("integers have at most 64 bits")
+        raise ValueError("an integer must fit in 64 bits")
 
     def from_plains(self, plains: list[Any]) -> list[int]:
         if set(map(type, plains)) <= {int} and plains and min(plains) >= INT_MIN and max(plains) <= INT_MAX:
@@ -103,7 +103,7 @@ class FloatType(StateType):
             if isinstance(value, bool) or not isinstance(value, int | float):
                 raise expected("float", value)
             if isinstance(value, int) and not -(2**53) <= value <= 2**53:
-                raise ValueError("the integer is too large for an exact float")
+                raise ValueError("the integer is too large to be represented exactly as a float")
             value = float(int.__int__(value)) if isinstance(value, int) else float.__float__(value)
         if not math.isfinite(value):
             raise ValueError("floats must be finite")
@@ -226,7 +226,7 @@ class DecimalType(KeyType):
             if isinstance(value, bool) or not isinstance(value, decimal.Decimal | int):
                 raise expected("Decimal", value)
             if isinstance(value, int) and not -(10**DECIMAL_DIGITS_MAX) < value < 10**DECIMAL_DIGITS_MAX:
-                raise ValueError(f"decimals have at most {DECIMAL_DIGITS_MAX} digits")
+                raise ValueError(f"a decimal must have at most {DECIMAL_DIGITS_MAX} digits")
             value = decimal.Decimal(value)
         if not value.is_finite():
             raise ValueError("decimals must be finite")
@@ -234,9 +234,9 @@ class DecimalType(KeyType):
             return value  # type: ignore[no-any-return]  # much faster than `as_tuple`
         _, digits, exponent = value.as_tuple()
         if len(digits) > DECIMAL_DIGITS_MAX:
-            raise ValueError(f"decimals have at most {DECIMAL_DIGITS_MAX} digits")
+            raise ValueError(f"a decimal must have at most {DECIMAL_DIGITS_MAX} digits")
         if not -DECIMAL_EXPONENT_MAX - DECIMAL_DIGITS_MAX <= exponent <= DECIMAL_EXPONENT_MAX:
-            raise ValueError(f"decimals have exponents of at most {DECIMAL_EXPONENT_MAX}")
+            raise ValueError(f"the exponent of the decimal is out of range: the maximum is {DECIMAL_EXPONENT_MAX}")
         return value  # type: ignore[no-any-return]
 
     def to_plain(self, value: Any) -> str:
@@ -244,7 +244,7 @@ class DecimalType(KeyType):
 
     def from_plain(self, plain: Any) -> decimal.Decimal:
         if type(plain) is not str or not _DECIMAL.match(plain):
-            raise ValueError("expected a decimal number as text")
+            raise ValueError("expected a decimal number as a string")
         return self.admit(decimal.Decimal(plain))
 
     def from_json(self, value: Any, depth: int = 0) -> decimal.Decimal:
@@ -297,13 +297,13 @@ class UuidType(KeyType):
 
     def from_json(self, value: Any, depth: int = 0) -> uuid.UUID:
         if type(value) is not str:
-            raise expected("a UUID as text", value)
+            raise expected("a UUID as a string", value)
         try:
             parsed = uuid.UUID(value)
         except ValueError:
-            raise ValueError("expected a UUID as text") from None
+            raise ValueError("expected a UUID as a string") from None
         if str(parsed) != value.lower():
-            raise ValueError("expected a UUID as text with hyphens")
+            raise ValueError("expected a UUID as a string with hyphens")
         return parsed
 
     def wire_key(self, plain: Any) -> str:
@@ -343,7 +343,7 @@ class DatetimeType(KeyType):
         try:
             return _EPOCH + (value - _EPOCH) // _MILLISECOND * _MILLISECOND
         except OverflowError:
-            raise ValueError("the moment is outside the years 1 to 9999 in UTC") from None
+            raise ValueError("the timestamp is outside the years 1 to 9999 in UTC") from None
 
     def to_plain(self, value: Any) -> int:
         return (value - _EPOCH) // _MILLISECOND  # type: ignore[no-any-return]
@@ -354,7 +354,7 @@ class DatetimeType(KeyType):
         try:
             return _EPOCH + timedelta(milliseconds=plain)
         except OverflowError:
-            raise ValueError("the moment is outside the years 1 to 9999") from None
+            raise ValueError("the timestamp is outside the years 1 to 9999") from None
 
     def plain_to_json(self, plain: Any) -> str:
         moment = self.from_plain(plain)
@@ -366,21 +366,23 @@ class DatetimeType(KeyType):
 
     def from_json(self, value: Any, depth: int = 0) -> datetime:
         if type(value) is not str:
-            raise expected("an RFC 3339 moment", value)
+            raise expected("an RFC 3339 timestamp", value)
         match = _MOMENT.match(value)
         if match is None:
-            raise ValueError("expected an RFC 3339 moment with at most milliseconds, such as 2026-01-31T12:00:00.000Z")
+            raise ValueError(
+                "expected an RFC 3339 timestamp with at most millisecond precision, such as 2026-01-31T12:00:00.000Z"
+            )
         *parts, fraction, zone = match.groups()
         moment = datetime(*map(int, parts), int((fraction or "0").ljust(3, "0")) * 1000, tzinfo=UTC)  # type: ignore[misc,arg-type]
         if zone != "Z":
             hours, minutes = int(zone[1:3]), int(zone[4:6])
             if hours > 23 or minutes > 59:
-                raise ValueError("the offset of the moment is out of range")
+                raise ValueError("the UTC offset of the timestamp is out of range")
             offset = timedelta(hours=hours, minutes=minutes)
             try:
                 moment = moment - offset if zone[0] == "+" else moment + offset
             except OverflowError:
-                raise ValueError("the moment is outside the years 1 to 9999 in UTC") from None
+                raise ValueError("the timestamp is outside the years 1 to 9999 in UTC") from None
         return moment
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:
@@ -406,7 +408,7 @@ class DateType(KeyType):
 
     def from_plain(self, plain: Any) -> date:
         if type(plain) is not str:
-            raise expected("a date as text", plain)
+            raise expected("a date as a string", plain)
         if not _DAY.match(plain):
             raise ValueError("expected a date such as 2030-01-31")
         return date.fromisoformat(plain)
@@ -437,7 +439,7 @@ class TimedeltaType(KeyType):
         if type(value) is not timedelta:
             raise expected("timedelta", value)
         if not INT_MIN <= value // _MICROSECOND <= INT_MAX:
-            raise ValueError("spans have at most 64 bits of microseconds")
+            raise ValueError("a duration in microseconds must fit in 64 bits")
         return value
 
     def to_plain(self, value: Any) -> int:
@@ -447,7 +449,7 @@ class TimedeltaType(KeyType):
         if type(plain) is not int:
             raise expected("microseconds", plain)
         if not INT_MIN <= plain <= INT_MAX:
-            raise ValueError("spans have at most 64 bits of microseconds")
+            raise ValueError("a duration in microseconds must fit in 64 bits")
         return timedelta(microseconds=plain)
 
     def plain_to_json(self, plain: Any) -> str:
@@ -484,7 +486,7 @@ class PrincipalType(KeyType):
             raise expected("Principal", value)
         agent, authority = value.agent, value.authority
         if type(agent) is not str or type(authority) is not str or "@" in authority:
-            raise ValueError("a principal is an agent and an authority, and the authority has no @")
+            raise ValueError("the agent and authority of a principal must be strings, and the authority must not contain @")
         text = f"{agent}@{authority}"
         if len(text) >= CHECKED_PER_STEP:
             charge_checked(len(text))

@@ -262,7 +262,7 @@ class OrderedSetType(StateType):
             raise expected(self.name, plain)
         made = self.make(self.item.from_plains(plain))
         if len(made._items) != len(plain):
-            raise ValueError("two values of the set are the same")
+            raise ValueError("the set has a duplicate value")
         return made
 
     def plain_to_json(self, plain: Any) -> list[Any]:
@@ -274,7 +274,7 @@ class OrderedSetType(StateType):
             raise expected(f"an array ({self.name})", value)
         made = self.make([self.item.from_json(item) for item in value])
         if len(made._items) != len(value):
-            raise ValueError("two values of the set are the same")
+            raise ValueError("the set has a duplicate value")
         return made
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:

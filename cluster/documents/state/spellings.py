@@ -83,7 +83,7 @@ def respelled(kind: StateType | None, value: Any) -> Any:
         named = _TEXTS.get(type(kind.key), _text) if isinstance(kind, DictType) else _text
         members = {named(name): _member(kind, name, each) for name, each in value.items()}
         if len(members) != len(value):
-            raise ValueError("two keys of the dictionary are the same")
+            raise ValueError("the dictionary has a duplicate key")
         return members
     if isinstance(value, list):
         return [_inside(f"[{place}]", item_type(kind, place), each) for place, each in enumerate(value)]

@@ -168,7 +168,7 @@ class AddedType(IntType):
 
     def admit(self, value: Any, depth: int = 0) -> int:
         if not 1 <= super().admit(value) <= ADDED_MAX:
-            raise ValueError(f"a message adds 1 to {ADDED_MAX}")
+            raise ValueError(f"an increment must be between 1 and {ADDED_MAX}")
         return value  # type: ignore[no-any-return]
 
     def json_schema(self, definitions: dict[str, Schema]) -> Schema:

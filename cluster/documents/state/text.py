@@ -349,7 +349,7 @@ class Text(Node):
 
 def _check_offsets(at: object, delete: object) -> None:
     if type(at) is not int or type(delete) is not int:
-        raise expected("offsets as int", at if type(at) is not int else delete)
+        raise expected("integer offsets", at if type(at) is not int else delete)
 
 
 def _check(text: object, *, loaded: bool = False) -> None:

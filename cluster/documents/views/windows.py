@@ -64,7 +64,9 @@ def check_window(name: str, table: TableType, window: Window, given: Mapping[str
     for argument, value in given.items():
         if argument == end:
             if type(value) is not int or not 1 <= value <= window.at_most:
-                raise InvalidArguments(f"the window of {name} allows 1 to {window.at_most} rows", view=name, argument=argument)
+                raise InvalidArguments(
+                    f"the window of {name} must have 1 to {window.at_most} rows", view=name, argument=argument
+                )
         elif argument == BESIDE[end]:
             _check_names(name, table, argument, value)
         else:
@@ -80,7 +82,7 @@ def _end(given: Mapping[str, Any]) -> str:
 def _check_names(name: str, table: TableType, argument: str, value: Any) -> None:
     try:
         if type(value) is not list or not all(type(each) is str for each in value):
-            raise TypeError("expected a list of row names")
+            raise TypeError("expected a list of row keys or row ids, as strings")
         for each in value:
             table.key_of(each)
     except (TypeError, ValueError, InvalidName) as error:

@@ -337,7 +337,9 @@ class DocumentClasses:
     def _add_record_upgrade(self, name: str, upgrade: declared.Upgrade) -> None:
         since, _, record = name.partition(" ")
         if not since.isdecimal() or record not in self._manifest.records:
-            raise ValueError('the name must be the old version and a record, such as "1 Order"')
+            raise ValueError(
+                'the name of a record upgrade must be the old version followed by a record name, such as "1 Order"'
+            )
         self._add_write("record_upgrade", name, upgrade, on.upgrade(since=int(since), record=self._type(record)), {}, record)
 
     def _add_route(self, name: str, route: declared.Route) -> None:
@@ -478,7 +480,7 @@ class DocumentClasses:
         with self._at(*place):
             function, taken, answers = self._function(do, name, entry, args, result)
             if any(one.row == "who" for one in function.reads) and not who:
-                raise ValueError('a function that is shared by all viewers cannot read `who`: write "who": true')
+                raise ValueError('a function whose result is shared by all viewers cannot read `who`: write "who": true')
 
             def read_for(document: Document, who: Principal, **given: Any) -> Any:
                 return function.read(document, who, given)
@@ -507,7 +509,7 @@ class DocumentClasses:
             if asked.row:
                 entry_types(self._types[asked.field])
             if asked.row not in ("", "who", *(f"args.{name}" for name in args)):
-                raise ValueError(f"there is no {asked.row}")
+                raise ValueError(f"cannot select a row by {asked.row}: expected `who`, or `args.NAME` with a declared argument")
         answers: Any
         answered: StateType | None
         if do == "route" and not result:

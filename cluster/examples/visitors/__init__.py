@@ -82,7 +82,7 @@ class Visitors(Document, on_missing="create"):
         """Handle the submission of the page's form."""
         text = request.form().get("text", "").strip()
         if not 1 <= len(text) <= TEXT_CHARACTERS_MAX:
-            raise BadRequest(f"an entry has 1 to {TEXT_CHARACTERS_MAX} characters")
+            raise BadRequest(f"an entry must have 1 to {TEXT_CHARACTERS_MAX} characters")
         if self.closed:
             raise Closed()
         self.entries.put(Entry(ctx.sender, text, ctx.now.isoformat()[:10]))

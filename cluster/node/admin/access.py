@@ -199,7 +199,7 @@ async def get_bundle(context: AdminContext, request: Row, principal: str) -> Row
     if access.secure and not access.allows(who, Role.OPERATOR):
         owned = [space for space in context.core.metadata.current.spaces if access.allows(who, Role.OWNER, space.name)]
         if not any(each.code_hash == request["code_hash"] for space in owned for each in space.walked):
-            raise PermissionDenied(f"{principal} does not own a space with this code", role="operator")
+            raise PermissionDenied(f"{principal} does not own any space to which this code was deployed", role="operator")
     return await spaces.get_bundle(context, request)
 
 

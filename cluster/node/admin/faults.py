@@ -110,7 +110,7 @@ async def poison_command(context: AdminContext, request: Row) -> Row:
     shard, index, offset = ShardId(request["shard_id"]), LogIndex(request["raft_index"]), request["offset"]
     reason, unsafe = request["cause"], request.get("unsafe", False)
     if shard == SYSTEM_SHARD or core.router.map.get(shard) is None:
-        raise InvalidRequest(f"shard {shard} has no commands that can be isolated")
+        raise InvalidRequest(f"cannot isolate a command in shard {shard}: it is the system shard, or does not exist")
     if len(reason) > REASON_CHARACTERS_MAX:
         raise InvalidRequest(f"the reason must be at most {REASON_CHARACTERS_MAX} characters, not {len(reason)}")
     replica = core.replicas.get(shard)
@@ -165,8 +165,8 @@ async def _check_all_halted(context: AdminContext, replica: ShardReplica, index:
             listed = await call_node(context.ask_node, node, "ListHalted", {}, str(OPERATOR))
         except ClusterError as error:
             raise IsolationUnsafe(
-                f"{node} is not responding and may have acknowledged the command; isolating the command without it requires "
-                f"release 0.4 on {', '.join(context.core.halts.old_peers)}",
+                f"{node} is not responding and may have acknowledged the command; to isolate the command without that node, "
+                f"first upgrade {', '.join(context.core.halts.old_peers)} to release 0.4",
                 nodes=node,
             ) from error
         rows = [row for row in listed["halted"] if (row["shard_id"], row["node_id"]) == (replica.id, node)]

@@ -156,7 +156,7 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
     if not (order.start < order.end <= HASH_SPACE if order.shard else order.start == order.end == 0):
         raise InvalidRequest(f"shard {order.shard} cannot own the hashes from {order.start} to {order.end}")
     if request["continuation"] is None or request["continuation"]["shard_id"] != order.shard:
-        raise InvalidRequest(f"the request must include a continuation for shard {order.shard}")
+        raise InvalidRequest(f"the request must include the `continuation` field for shard {order.shard}")
     continuation = _continuation_of(request["continuation"])
     if request["first"]:
         await _revive(context, order.shard, order.vacated)  # the old state is kept until the base is complete

@@ -53,8 +53,8 @@ def isolate_parked(core: NodeCore, replica: ShardReplica, parked: Parked, reason
     if awaited := core.aborts.awaited(replica, parked.id):  # otherwise the leader resolves it automatically
         if not unsafe:
             raise IsolationUnsafe(
-                f"{', '.join(awaited)} may have acknowledged the command; isolation would lose it and all later commands that "
-                f"ran there for {parked.id}, and the document would continue in a higher epoch",
+                f"{', '.join(awaited)} may have acknowledged the command; isolation would lose the command and all later "
+                f"commands of {parked.id} that ran there, and the document would continue in a higher epoch",
                 nodes=",".join(awaited),
             )
         core.aborts.force(replica, parked.id, reason, core.now_ms)

@@ -50,7 +50,7 @@ async def distrust_node(context: AdminContext, request: Row) -> Row:
     own = _own_secrets(context)
     name = context.system_document.registered_node(request["node_id"]).node
     if name == context.core.node:
-        raise InvalidRequest(f"{name} cannot distrust itself; choose another node with --address")
+        raise InvalidRequest(f"{name} cannot distrust itself; send the request to another node with --address")
     changed, now_s = name not in known_access(context).distrusted, int(time.time())
     if changed:
         _check_majorities(context, name)
@@ -141,8 +141,8 @@ async def _check_all_known(context: AdminContext) -> None:
             await wait_until(lambda: context.core.connected.isdisjoint(_unknown(context.core.metadata.current)))
     if missing := _unknown(context.core.metadata.current):
         raise InvalidRequest(
-            f"{', '.join(missing)} never started and could not join after a rotation; first start the missing nodes, or "
-            "remove them (moot node decommission)"
+            f"{', '.join(missing)} never started, and would be unable to join after the secrets are rotated; first start the "
+            "missing nodes, or remove them (moot node decommission)"
         )
 
 

@@ -227,8 +227,8 @@ class JoinServer:
         if introduction.secrets > secrets.number:
             raise Unavailable(f"{self._core.node} has not received the latest secrets yet", retry_after_ms=200)
         raise InvitationInvalid(
-            f"the secrets of {name} were rotated before it joined; give it the secrets of a running node, or invite it with: "
-            "moot node invite"
+            f"the cluster's secrets were rotated before {name} joined; give it the secrets of a running node, or invite it "
+            "with: moot node invite"
         )
 
     async def _check_invitation(self, secret: str, directory: bytes, authority: bytes) -> str:

@@ -80,7 +80,7 @@ _RETURN_MARK: Final = 0x90 | len(UnshelveOrder.__struct_fields__)
 def whole_record(stub: DocumentCheckpoint, body: bytes) -> bytes:
     """Combine a stub with its checkpoint `body` from the pack. Raises StorageDamaged if their chains differ."""
     if decode_record(body).chain != stub.chain:
-        raise StorageDamaged("the archived checkpoint has a different hash chain than its stub")
+        raise StorageDamaged("the archived checkpoint of a cold document has a different hash chain than the stub on this node")
     fields = _decode_fields(body)
     for name in ("applied_through", "epoch", "index", "upgraded_index", "upgrade_failed"):
         fields[_FIELDS.index(name)] = msgspec.Raw(_encode(getattr(stub, name)))

@@ -93,12 +93,14 @@ class Uploads:
         unnamed += sum(upload.size for (document, _), upload in self._open.items() if document == name and upload.who == who)
         if unnamed and unnamed + size > free:
             raise TooLarge(
-                f"{who} has uploaded {unnamed} bytes that this document does not reference yet; use those files first",
+                f"{who} has uploaded {unnamed} bytes that this document does not reference yet; send those files in a message "
+                "before uploading more",
                 limit="unnamed_bytes_max",
             )
         if self._files.unnamed[who] + sum(own) + size > UNNAMED_BYTES_MAX:
             raise TooLarge(
-                f"{who} recently uploaded {self._files.unnamed[who]} bytes that no document references; use those files first",
+                f"{who} recently uploaded {self._files.unnamed[who]} bytes that no document references; send those files in a "
+                "message before uploading more",
                 limit="unnamed_bytes_max",
             )
         if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_place(batch, now_ms, is_first=not own):

@@ -210,4 +210,6 @@ class Usage:
         if lease.wanting:
             self.wanting[space] = None
         if lease.used - lease.granted >= self.lease_steps:
-            raise Unavailable(f"the balance account of space {space} is not responding", retry_after_ms=WAIT_MS)
+            raise Unavailable(
+                f"the document that tracks the balance of space {space} is not responding", retry_after_ms=WAIT_MS
+            )

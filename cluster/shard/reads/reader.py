@@ -237,7 +237,9 @@ class Reader:
                     f"the document is at {here} on this replica and has not reached {wanted} yet", retry_after_ms=20
                 )
             if not fits:
-                raise PositionRewound(f"the document is at {here}", current=here)
+                raise PositionRewound(
+                    f"the document is at position {here}, in a later epoch than the requested position", current=here
+                )
         if live is None:
             raise UnknownDocument(f"{operation.space}/{operation.key} was never created")
         live.touched_ms = now_ms

@@ -68,7 +68,7 @@ class Past:
         """
         earliest = 0 if "record" in self.exported else 1
         if not earliest <= step <= self.last:
-            raise InvalidRequest(f"{self.target} has no step {step}")
+            raise InvalidRequest(f"the history of {self.target} has no command number {step}")
         self._cursor.go_to(max(step - 1, 0))
         try:
             before = self._shown(who)

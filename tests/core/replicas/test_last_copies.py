@@ -40,7 +40,7 @@ def survey(*replicas, more=()):
 
 def test_a_range_is_not_given_up_while_a_recovered_shard_has_yet_to_split_it_off():
     recovered, between = replica(1, 23, ("n1",), HASH_SPACE, fork=21), replica(3, 50, ("n1",), HALF)
-    with pytest.raises(StaleConfiguration, match="shard 1 has the documents of shard 2"):
+    with pytest.raises(StaleConfiguration, match="shard 1 still holds the documents of shard 2"):
         plan_recovery([survey(recovered, between, more=[ShardStart(3, HALF // 2, True)])], LOST)
 
 

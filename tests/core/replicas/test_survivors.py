@@ -159,7 +159,7 @@ def test_the_only_voter_cuts_damaged_entries_that_it_has_applied():
 def test_a_replica_that_cannot_be_opened_at_all_is_not_taken_for_nothing():
     world, node, _ = bereft()
     restart(world, node, lambda: node.engine.corrupt(Family.META, keys.term_start(SHARD, 1), b"rotten"))
-    with pytest.raises(NothingSurvives, match="no survivor of shard 1 could serve"):
+    with pytest.raises(NothingSurvives, match="no surviving replica of shard 1 is usable"):
         planned(world, *LOST)
 
 

@@ -62,7 +62,7 @@ def test_a_feed_has_nothing_that_only_older_code_knows() -> None:
         ("source=Game.result", "gate = anyone; one = measure.group('player', measure.max('points'))", "measure.count"),
         ("source=Game.result", "gate = anyone; one = measure.index('speed')", "has no field speed"),
         ("source=Game.result", "gate = anyone; one = measure.index('tags')", "index cannot use list"),
-        ("source=Game.result", "gate = anyone; one = measure.index('points', 'points')", "a field twice"),
+        ("source=Game.result", "gate = anyone; one = measure.index('points', 'points')", "same field twice"),
         ("source=Game.result", "gate = anyone; one = measure.index('points', 'reserve')", "reserve: it is not public"),
         ("source=Game.result", "gate = anyone; one = measure.top(3, by='reserve')", "top cannot use reserve: it is not public"),
         ("source=Game.result", "gate = anyone; one = measure.min('reserve')", "min cannot use reserve: .* disclose=True"),
@@ -76,7 +76,7 @@ def test_a_feed_has_nothing_that_only_older_code_knows() -> None:
         ),
         ("source=Game.result", "gate = anyone; one = measure.max('reserve', disclose=1)", "True or False"),
         ("source=Game.result", "gate = anyone; one = measure.index(3)", "names of fields"),
-        ("source=Game.result", "gate = anyone; one = measure.index(of='tags')", "needs a Principal, or a list or set of them"),
+        ("source=Game.result", "gate = anyone; one = measure.index(of='tags')", "holds a Principal, or a list or set of them"),
     ],
 )
 def test_an_aggregate_that_cannot_work_is_refused(head: str, body: str, reason: str) -> None:

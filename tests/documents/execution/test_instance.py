@@ -420,10 +420,10 @@ def test_a_field_that_is_set_before_its_record_exists_says_what_comes_first(hand
         (
             "raise Short(10**20)",
             "raise Short(10**20)",
-            "needed cannot be sent to the caller: integers have at most 64 bits: declare a Decimal, or give a str",
+            "needed cannot be sent to the caller: an integer must fit in 64 bits: declare a Decimal, or give a str",
         ),
         ("raise Short({1: 2})", "raise Short({1: 2})", "needed cannot be sent to the caller: "),
-        ("return 10**20", "def go(self, ctx: Command) -> int:", "integers have at most 64 bits"),
+        ("return 10**20", "def go(self, ctx: Command) -> int:", "an integer must fit in 64 bits"),
     ],
 )
 def test_what_cannot_be_sent_fails_with_the_line(handler: Handler, body: str, line: str, told: str) -> None:

@@ -69,7 +69,7 @@ def test_an_upgrade_renames_drops_and_defaults_fields(make_desk: Any) -> None:
 def test_what_is_not_a_dump_is_refused_and_the_state_stays(make_desk: Any, data: bytes) -> None:
     desk = make_desk({"count": (int, 3)})
     before = desk.root.dump()
-    with pytest.raises(ValueError, match="not a dump"):
+    with pytest.raises(ValueError, match=r"invalid serialized state|not a dump of this schema"):
         desk.root.load(data)
     assert desk.root.dump() == before
 

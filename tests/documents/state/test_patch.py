@@ -138,7 +138,7 @@ def test_values_of_a_patch_are_not_changed_by_later_operations_of_it() -> None:
 )
 def test_a_patch_that_does_not_fit_is_refused(operation: dict[str, Any]) -> None:
     view = {"list": [1, 2], "text": "abcd"}
-    with pytest.raises(ValueError, match=r"fit|Pointer"):
+    with pytest.raises(ValueError, match=r"cannot be applied|Pointer"):
         apply_patch(view, [operation])
     assert view == {"list": [1, 2], "text": "abcd"}
 

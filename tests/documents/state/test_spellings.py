@@ -130,7 +130,7 @@ REFUSED = {
     "one key in two spellings": (
         "book",
         '{"2026-01-31 12:00Z":1,"2026-01-31T12:00:00Z":2}',
-        "two keys of the dictionary are the same",
+        "the dictionary has a duplicate key",
     ),
     "half of an emoji in a record": ("report", '[{"at":"\\ud83c"}]', "[0]: Reading.at"),
 }

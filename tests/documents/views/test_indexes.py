@@ -120,7 +120,7 @@ def test_pages_are_those_of_a_sorted_list_while_documents_change(seed: int, monk
         ({"where": {"closed": "no"}}, "closed: expected bool, got str"),
         ({"where": {"closed": None}}, "closed: expected bool, got NoneType"),
         ({"start": 3}, "closed: expected bool, got int"),
-        ({"where": {"closed": True}, "stop": "cheap"}, "price: expected a decimal number as text"),
+        ({"where": {"closed": True}, "stop": "cheap"}, "price: expected a decimal number as a string"),
         ({"where": {"closed": True, "price": 3}, "start": 3}, "key: expected str, got int"),
         ({"limit": 0}, "1 to 1000 documents, not 0"),
         ({"limit": "many"}, "Expected `int`"),

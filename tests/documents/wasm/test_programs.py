@@ -224,7 +224,7 @@ def test_put_adds_a_row_or_replaces_it_in_the_order_of_the_patch(bank: Bank) -> 
     assert bank.run("patch", patch=json.dumps([put(1), put(2), remove, put(3)])).code is Code.OK
     assert bank.view()["accounts"]["bob@acme"]["cents"] == 3
     wrong = put(1) | {"path": "/accounts/ann@acme"}
-    assert "is not the name in the path" in bank.run("patch", patch=json.dumps([put(9), wrong])).error
+    assert "does not match the key in the path" in bank.run("patch", patch=json.dumps([put(9), wrong])).error
 
 
 def test_requests_have_no_state(bank: Bank) -> None:

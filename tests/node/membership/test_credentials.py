@@ -207,7 +207,7 @@ async def test_a_node_that_was_refused_for_old_secrets_joins_with_new_ones_or_an
         await comes(lambda: own.number == 1)
         n2, n3 = ({"join": (address,), "secrets_file": str(file)} for _ in range(2))
         for name, settings in (("n2", n2), ("n3", n3)):
-            with pytest.raises(InvitationInvalid, match="rotated before it joined"):
+            with pytest.raises(InvitationInvalid, match="secrets were rotated before"):
                 await boot(configured(tmp_path / name, name, **settings))
         await boot(configured(tmp_path / "n3", "n3", invitation=await invite(n1), **n3))
         file.write_text(own.text)
@@ -288,7 +288,7 @@ async def test_secrets_are_replaced_while_the_cluster_runs_and_strand_nobody(tmp
     late = configured(
         tmp_path / "n4", "n4", secrets_file=str(tmp_path / "moot.secrets"), join=(f"127.0.0.1:{n1.config.peer_port}",)
     )
-    with pytest.raises(InvitationInvalid, match="rotated before it joined"):
+    with pytest.raises(InvitationInvalid, match="secrets were rotated before"):
         await boot(late)
     again = await three.start("n3")
     assert secrets_of(again).number == 1, "before it gossips"
@@ -326,7 +326,7 @@ async def test_a_stolen_node_is_shut_out_with_all_that_it_knew(tmp_path: Path, t
     for starting in (False, True):
         with pytest.raises(NodeRemoved, match="compromised"):
             await introduce_at(peer, configured(thief, "n3"), store, shown=shown, starting=starting)
-    with pytest.raises(InvitationInvalid, match="rotated before it joined"):
+    with pytest.raises(InvitationInvalid, match="secrets were rotated before"):
         await introduce_at(peer, configured(thief, "n9"), bytes(16), shown=credentials.shown(n1.storage.cluster_id, "n9"))
     with pytest.raises(InvitationInvalid):
         await boot(configured(tmp_path / "n9", "n9", join=(peer,), invitation=invitation))
