@@ -95,7 +95,7 @@ def origin_of(url: str) -> str:
 class Login(Struct, frozen=True, array_like=True):
     """The configuration that browser pages need to log users in at an authority's issuer.
 
-    client_id: the pages' OAuth client ID; empty if they obtain tokens with their own code.
+    client_id: the OAuth client ID that the pages use; empty if the pages obtain tokens with their own code.
     reach: the origins, other than the issuer, that pages of the authority's spaces may connect to.
     """
 
@@ -108,8 +108,8 @@ class Authority(Struct, frozen=True, array_like=True):
     """An identity provider that the cluster trusts, such as `staff` in `alice@staff`.
 
     issuer: the provider that signs its users' tokens; None if the cluster signs them.
-    anonymous: for an anonymous authority, the spaces whose pages are open to unauthenticated clients. These clients act as
-    ANYONE, the authority's only user. None for all other authorities.
+    anonymous: None unless this is an anonymous authority. Otherwise, the spaces whose web pages are open to unauthenticated
+    clients. Those clients all act as ANYONE, the authority's only user.
     """
 
     name: str
@@ -127,7 +127,8 @@ class Authority(Struct, frozen=True, array_like=True):
 class Grant(Struct, frozen=True, array_like=True):
     """The assignment of a role to a principal.
 
-    scope: the space of an OWNER or the authority of a DELEGATE; empty for other roles.
+    scope: for the role OWNER, the space that the principal owns. For DELEGATE, the authority whose users it may act as. Empty
+    for other roles.
     """
 
     principal: str
@@ -140,7 +141,7 @@ class Grant(Struct, frozen=True, array_like=True):
 
 
 class Revocation(Struct, frozen=True, array_like=True):
-    """The revocation of all tokens issued to a principal up to a point in time, regardless of their issuer.
+    """The revocation of all tokens issued to a principal up to a point in time, regardless of who issued them.
 
     until_s: that point in time, in Unix seconds.
     """

@@ -263,7 +263,10 @@ class _Run:
 
 
 class _Seat:
-    """The driver of one actor in a single-node run. It implements `cluster.chaos.actor.Seat` on `simulate()`."""
+    """The driver of one actor (a simulated user) in a chaos run on a single simulated node.
+
+    It implements `cluster.chaos.actor.Seat` on top of `simulate()`.
+    """
 
     def __init__(self, run: _Run, visitor: Visitor) -> None:
         self.actor = Actor(visitor.who, self, run.route_of)

@@ -58,7 +58,7 @@ def draw_deployments(seed: int, versions: int) -> list[float]:
 
 
 class Pauses:
-    """The idle periods that stretch a short run to the duration that a test declares.
+    """The idle periods that stretch a short chaos run to the duration that its test declares.
 
     The extra time passes in a few pauses of widely varying length, during which no actor acts. This interleaves timers with
     actions: a reminder can fire before a user answers, and the user can answer before the next reminder.
@@ -92,7 +92,9 @@ def source_of(seed: int, step: Step, purpose: str) -> random.Random:
 
 
 class Task:
-    """An actor's step in progress: a coroutine that tries the test's rules and suspends at each message.
+    """A scheduled action (`Step`) that an actor is performing in a chaos test.
+
+    It is a coroutine that tries the test's `@rule` methods, and suspends whenever it sends a message.
 
     source: the step's random number generator.
     ended: called when the step finishes.

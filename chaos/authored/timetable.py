@@ -12,10 +12,10 @@ _AT_ONCE_MS: Final = 0.01
 
 
 class Timetable:
-    """A timer queue that implements `Clock` for simulated event loops, using the document's time.
+    """A timer queue that implements `Clock` for simulated event loops, using the simulated document's clock.
 
     now_ms: returns the document's time, in Unix milliseconds.
-    wake: called with the maximum delay before `run` must be called.
+    wake: tells the owner of this queue how long it may wait, at most, before it must call `run`.
     """
 
     def __init__(self, now_ms: Callable[[], float], wake: Callable[[float], None] = lambda delay_ms: None) -> None:

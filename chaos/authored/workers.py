@@ -54,7 +54,10 @@ Told = Callable[[ClusterError | None], None]
 
 
 class Submit(Protocol):
-    """A callback that sends a worker's answer to the document. It calls `told` on completion, with the error or None."""
+    """A callback that sends a worker's answer to the document.
+
+    When the send completes, it calls its argument `told` with the error, or with None on success.
+    """
 
     def __call__(self, who: str, payload: bytes, key: bytes, told: Told) -> None: ...
 
@@ -150,7 +153,7 @@ class Workers:
 
 
 class _Played:
-    """A simulated principal whose answers come from an `@answers` method of the test."""
+    """A mock worker in a chaos test, which answers one principal's asks by calling an `@answers` method of the test."""
 
     def __init__(self, workers: Workers, worker: Worker) -> None:
         self.principal = worker.principal

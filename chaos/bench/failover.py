@@ -75,7 +75,7 @@ class Writers:
     """An open-loop load generator that writes to `members` round-robin and measures the gaps between acknowledgements.
 
     last_s: the time of the last acknowledgement.
-    longest_s: the longest gap since the last call to `began`.
+    longest_s: the longest gap between acknowledgements since the last call to `began`.
     flowing_since_s: the end of the last gap longer than FLOWING_GAP_S.
     """
 

@@ -138,9 +138,10 @@ def _ratio(first: Any, last: Any) -> float | None:
 
 
 class _Cluster:
-    """The driver of the growth benchmark, which fills a cluster with documents and measures it after each step.
+    """The driver of the growth benchmark, which fills a cluster with documents and measures the cluster after each increase in
+    size.
 
-    stored: the number of documents created, excluding the active ones.
+    stored: the number of documents created, excluding those that the benchmark keeps active.
     """
 
     def __init__(self, live: LiveCluster, active: int, seconds: float, created: Created) -> None:

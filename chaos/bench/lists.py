@@ -34,7 +34,8 @@ class Job:
     connections, watches: the number of connections, and the number of watches on each.
     lists: whether to watch the live query instead of a document.
     pause_s: the interval between changes.
-    batches: if not zero, measure this many rounds of batched writes instead, without opening the connections.
+    batches: if not zero, the generator opens none of those connections, and measures this many rounds of batched writes
+    instead.
     """
 
     ports: list[int]

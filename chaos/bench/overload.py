@@ -43,8 +43,8 @@ class Job:
 
     at_once: the number of users in the initial burst.
     users: the number of users in the sustained load.
-    work_ms: the execution time of each of their messages.
-    seconds: the duration of the overload phase. The phase at capacity lasts half as long.
+    work_ms: the execution time of each message in the sustained load.
+    seconds: the duration of the phase that overloads the cluster. The phase that loads it just to capacity lasts half as long.
     """
 
     addresses: list[str]
@@ -58,7 +58,7 @@ class Job:
 class Offered:
     """The outcome of offering messages at a fixed rate of `per_s`.
 
-    good_per_s: the goodput, counting successful responses within GOOD_S while the load lasted.
+    good_per_s: the goodput. It counts the successful responses that took at most GOOD_S and arrived before the load ended.
     longest_s: the longest time until a message succeeded or finally failed.
     """
 
@@ -75,10 +75,10 @@ class Report:
     """The result of one round of the overload benchmark.
 
     at_once_s: the time until all messages of the initial burst completed.
-    at_once_refused, at_once_lost: how many of them failed with Overloaded, and with other errors.
+    at_once_refused, at_once_lost: how many messages of that burst failed with Overloaded and with other errors, respectively.
     usual, crowd: the outcomes at capacity and under overload.
     kept: the goodput under overload, as a fraction of the goodput at capacity.
-    normal_s: the time from the end of the overload until the latency was normal, or None if it exceeded `LOOKS_S`.
+    normal_s: the time from the end of the overload until the latency was normal, or None if that took longer than `LOOKS_S`.
     """
 
     at_once_s: float

@@ -54,7 +54,7 @@ _TEXT, _PING, _PONG = 0x81, 0x89, 0x8A
 
 @dataclass(slots=True)
 class Job:
-    """The parameters of one run of the watch load generator.
+    """The parameters of one run of the load generator that simulates browser pages with open watches.
 
     ports: the gateways over which the pages are spread.
     pids: the process IDs of the nodes.
@@ -73,12 +73,14 @@ class Job:
 
 @dataclass(slots=True)
 class Report:
-    """The result of one run of the watch load generator.
+    """The result of one run of the load generator that simulates browser pages with open watches.
 
-    own_p50_ms, own_p99_ms: the delta latencies, excluding the time that the page's node spent in the run queue.
+    own_p50_ms, own_p99_ms: the delta latencies, excluding the time that the page's node spent in the operating system's run
+    queue.
     viewer_bytes: the nodes' resident memory per page.
-    stuck_bytes: the peak of that value for pages that never read.
-    stuck_ended_s: the time until the last such page was disconnected; 0 if there were none, -1 if one stayed connected.
+    stuck_bytes: the peak resident memory of the nodes per page that never reads from its socket.
+    stuck_ended_s: the time until the last of those pages was disconnected. It is 0 if there were no such pages, and -1 if one
+    stayed connected.
     cpu_s: the CPU time of each process during the measurement. The generator's is under `client`.
     waited_s: the run queue time of each process.
     """
@@ -111,7 +113,7 @@ class Waiting:
 
 
 class Deltas:
-    """A recorder of the delta latencies, in nanoseconds, of the pages that are connected to one node.
+    """A recorder of the delta latencies, in nanoseconds, of the simulated browser pages that are connected to one node.
 
     It reads the clock once per event loop iteration, so that processing the first frames does not inflate the latency of the
     others.
@@ -179,7 +181,7 @@ def _grant(size: int) -> bytes:
 class Page(asyncio.Protocol):
     """A minimal WebSocket client that simulates one browser page with open watches.
 
-    first: its first frame.
+    first: the first frame that the page sends, which opens its session and its watches.
     taken: called with the timestamps in each delta.
     shown: completes when the first view arrives.
     """

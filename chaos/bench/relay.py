@@ -4,7 +4,10 @@ from cluster import Command, Document, anyone, field, link, on, read
 
 
 class Relay(Document):
-    """A document in a chain or ring that exports the maximum of its own number and its predecessor's, so a ring converges."""
+    """A document that links to its predecessor in a chain or ring of such documents.
+
+    It exports the maximum of its own number and its predecessor's export, so the exports in a ring converge.
+    """
 
     gate = anyone
     number: int = field.public(0)

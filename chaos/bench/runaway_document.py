@@ -18,7 +18,7 @@ VICTIM = "victim@bench"
 
 
 class Row(Record):
-    """A table row for the bugs that scan or write rows."""
+    """A table row for those non-terminating functions of the benchmark that scan or write a table."""
 
     amount: int = 0
 

@@ -32,7 +32,10 @@ _SHOWN: Final = {"view": "summary", "field policy": "total", "row policy": "rows
 
 
 class Case(NamedTuple):
-    """One runaway to trigger: the name of a function in `runaway_document.BUGS`, and the place that calls it."""
+    """One case of the benchmark for non-terminating document code.
+
+    It names a function in `runaway_document.BUGS`, and the place in the document that calls that function.
+    """
 
     name: str
     place: str

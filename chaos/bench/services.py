@@ -59,7 +59,7 @@ Place = Callable[[], Awaitable[None]]
 
 @dataclass(slots=True)
 class Services:
-    """One running variant of the shop's three services, with its measurements.
+    """One running implementation of the three services of the shop benchmark, with its measurements.
 
     customer: opens a new customer for the duration of an `async with` block.
     left: returns the remaining stock.

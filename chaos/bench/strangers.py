@@ -71,7 +71,9 @@ LONG_HEADER: Final = b"y" * 3_000
 
 
 class Stranger(Link):
-    """An unauthenticated HTTP/2 connection that leaves requests unfinished or unread. `begun` counts its requests."""
+    """An unauthenticated HTTP/2 connection that leaves its requests unfinished or their responses unread. `begun` counts its
+    requests.
+    """
 
     connection: ClientConnection
 

@@ -33,7 +33,11 @@ AGGREGATE = "Scores"
 
 
 class Aggregates(WorkloadChecker):
-    """A checker that compares leaders' totals with a full recount, and query results with the acknowledged writes."""
+    """A checker for aggregates.
+
+    It compares the totals that shard leaders maintain with a full recount, and compares query results with the acknowledged
+    writes.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

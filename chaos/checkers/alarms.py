@@ -37,7 +37,10 @@ LATE_MS = 1_500.0
 
 
 class Alarms(WorkloadChecker):
-    """A checker that each alarm fires once and never early, and that each ask is concluded once. It also answers the asks."""
+    """A checker that each alarm fires once and never early, and that each ask is closed exactly once.
+
+    It also acts as the worker that answers the asks.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

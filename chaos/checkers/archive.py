@@ -37,7 +37,7 @@ class Archive(Checker):
     """A checker that compares each new archive object with the committed log, and detects premature log truncation.
 
     recovered: whether a node was recovered from quorum loss (`chaos.sim.restoring`).
-    gaps: for each shard, the entries that were dropped before a leader could archive them.
+    gaps: for each shard, the indexes of the log entries that were dropped before a leader could archive them.
     """
 
     def __init__(self, world: World) -> None:

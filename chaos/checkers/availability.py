@@ -13,7 +13,7 @@ class Availability:
     """The write availability of a cluster over a period.
 
     pause_ms: the longest interval without an acknowledged write from any client.
-    share: the fraction of `WINDOW_MS` windows that contain an acknowledged write.
+    share: the fraction of the intervals of length `WINDOW_MS` that contain an acknowledged write.
     """
 
     pause_ms: float

@@ -54,7 +54,10 @@ def cost_of(channel: str) -> int:
 
 
 class Balances(WorkloadChecker):
-    """A checker that nodes charge each command once, and that an exhausted balance never blocks a logged command's retry."""
+    """A checker that nodes charge each command to its space's balance exactly once.
+
+    It also checks that the retry of a command that is already in the log is never rejected because the balance is exhausted.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -17,7 +17,8 @@ class Checker(Observer):
 class WorkloadChecker(Checker):
     """A checker for the simulator's built-in documents.
 
-    It is disabled in an author's chaos test, whose spaces may have the same names.
+    It is disabled when the simulator runs a document author's chaos test, because that test's spaces may have the same names as
+    the built-in ones.
     """
 
     def __init__(self, world: World) -> None:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 class CompiledCode(WorkloadChecker):
     """A checker that a majority of voters has compiled new code before a document uses it.
 
-    bundle: the code that a WebAssembly engine runs.
+    bundle: the bundle to track, whose code runs in a WebAssembly engine.
     """
 
     def __init__(self, world: World, bundle: bytes) -> None:

@@ -9,9 +9,9 @@ from cluster.placement.tolerance import Tolerance
 
 
 class Copies(Checker):
-    """A checker that no node overstates the number of replicas.
+    """A checker that no node reports more replicas to operators than exist.
 
-    It runs at the end, when all replicas have caught up, so each running replica counts as a full copy.
+    It runs at the end of a simulation. All replicas have caught up by then, so it counts each running replica as a full copy.
     """
 
     def finished(self) -> None:

@@ -59,9 +59,9 @@ BUNDLE = from_path(Path(clock.__file__).with_name("errand.py")).encode()
 
 
 class Flows(WorkloadChecker):
-    """A checker that each segment of a flow runs once and in order, and that every flow finishes.
+    """A checker that every flow finishes, and that its segments (the code between two awaits) run once each and in order.
 
-    It also answers their asks.
+    It also acts as the worker that answers the flows' asks.
     """
 
     def __init__(self, world: World) -> None:

@@ -15,12 +15,12 @@ NOWHERE: Place = (0, 0)
 
 @dataclass(slots=True)
 class Call:
-    """One client operation in the history of a run, with its response.
+    """One client operation in a simulated run, with its response.
 
     number: its index among all calls.
     unary: whether it was sent outside the client's session.
-    floor: the newest position of the document that any client knew when the call began.
-    own_floor: the newest position that this client knew.
+    floor: the newest position of the target document that any client knew when the call began.
+    own_floor: the newest position of that document that the calling client knew when the call began.
     patience_ms: the client's timeout, after which the outcome is unknown.
     in_doubt: whether an attempt was lost before the final response arrived.
     """

@@ -23,7 +23,10 @@ SPACE = "kiosk"
 
 
 class Kiosks(WorkloadChecker):
-    """A checker that each ask to a worker function is concluded once, and that tickets, payments and refunds match."""
+    """A checker for a ticket shop workload whose asks are answered by worker functions.
+
+    It verifies that each ask is closed exactly once, and that the tickets, payments and refunds are consistent with each other.
+    """
 
     def behind(self) -> list[str]:
         """Kiosks with open asks. A function that reruns can keep an ask open indefinitely, so that violation is raised here."""

@@ -25,7 +25,10 @@ OTHER_FAULTS_MS: Final = 600_000.0
 
 
 class KnownClocks(WorkloadChecker):
-    """A checker that nodes measure their peers' clock offsets, and that one wrong clock does not advance document time."""
+    """A checker that nodes measure their peers' clock offsets.
+
+    It also checks that a single wrong clock does not advance the time that documents see.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -25,7 +25,10 @@ Step = Callable[[State], State | None]
 
 
 class Ledgers(WorkloadChecker):
-    """A checker that each ledger holds every acknowledged write once and in order, and has a linearizable history."""
+    """A checker for the simulator's `ledger` documents, which are append-only lists.
+
+    Each ledger must hold every acknowledged write once and in order, and the calls to it must be linearizable.
+    """
 
     def finished(self) -> None:
         final = self.world.final_places()

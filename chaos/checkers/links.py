@@ -57,7 +57,10 @@ class _Latest(NamedTuple):
 
 
 class Links(WorkloadChecker):
-    """A checker that linked values match their sources' exports, converge after faults, and back off in cycles."""
+    """A checker that linked values match the exports of their source documents, and converge after faults.
+
+    It also checks that updates back off when the links form a cycle.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

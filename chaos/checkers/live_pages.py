@@ -25,12 +25,12 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True, eq=False)
 class LivePage:
-    """One client's watch of an aggregate or an index page, with the result that it has received.
+    """One client's watch of an aggregate or one page of an aggregate's index, with the result that it has received.
 
     client: the watching client.
     name: the name of the aggregate or index.
     pages: the requested page for each version of the query arguments.
-    known: for each document, the lower bound on its number that this client knows.
+    known: for each document, the lowest value that the document's exported number can have, given what this client has seen.
     """
 
     client: str

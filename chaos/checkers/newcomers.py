@@ -12,7 +12,10 @@ from cluster.session.identity import AHEAD_MS_MAX
 
 
 class Newcomers(Checker):
-    """A checker that no document would reject a newly created session as already evicted from its session table."""
+    """A checker that no document would reject the first message of a new session.
+
+    A document would do so if it mistook the new session for an old one that it has evicted from its session table.
+    """
 
     def finished(self) -> None:
         running = list(self.world.running())

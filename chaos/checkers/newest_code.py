@@ -29,9 +29,10 @@ SPACE = "ledger"
 
 
 class _Deployed(NamedTuple):
-    """The code version that a read must reflect, and the cluster state from which it was derived.
+    """The code version that a read must reflect, and the cluster state from which that version was derived.
 
-    nodes: the running processes, each with the revision of its compilation state, which can change when a connection breaks.
+    nodes: the running node processes. Each is paired with a revision number for its state of code compilation, which can change
+    when a connection breaks.
     """
 
     version: int

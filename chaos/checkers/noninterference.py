@@ -45,9 +45,9 @@ class Transcript:
 
 
 class Noninterference:
-    """A checker that runs which differ only in hidden values send a viewer the same bytes at the same times.
+    """A checker that a viewer receives the same bytes at the same times in runs that differ only in values hidden from it.
 
-    It compares each later run (world) of a scenario with the first.
+    A scenario runs several times, and the checker compares each later run with the first.
     """
 
     def __init__(self) -> None:

@@ -26,7 +26,7 @@ class ShownPositions:
     """The states of one document that clients observed, used to detect a position that is reused after a divergence.
 
     outvoted: the epochs in which a majority outvoted a replica.
-    healed: the epochs whose repair is complete.
+    healed: the epochs whose divergence has been healed completely.
     """
 
     def __init__(self, name: str) -> None:

@@ -26,7 +26,11 @@ _PREFIX_BYTES = len(keys.records_prefix(ShardId(0), 0))
 
 
 class Shelving(Checker):
-    """A checker that every stub of an offloaded document refers to an archived pack that contains the document's checkpoint."""
+    """A checker that the checkpoint of every cold document is in the archive.
+
+    A node keeps only a stub of a cold document. The stub must refer to an archived pack that contains the document's
+    checkpoint.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -8,7 +8,10 @@ from cluster.ids import NodeId
 
 
 class Trust(Checker):
-    """A checker that rotated cluster secrets reach every member but never a stolen node, in the `stolen-node` scenario."""
+    """A checker that rotated cluster secrets reach every member, but never a node whose machine was stolen.
+
+    It applies to the `stolen-node` scenario.
+    """
 
     def told(self, stolen: NodeId, name: NodeId, node: NodeId, secrets: str) -> None:
         """Check a join that `node` accepted under `name` from the attacker who holds the credentials of `stolen`.

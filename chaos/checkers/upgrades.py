@@ -31,7 +31,9 @@ Life = tuple[Name, int]
 
 
 class Upgrades(WorkloadChecker):
-    """A checker that each document is upgraded through consecutive code versions, once each. It also deploys those versions.
+    """A checker that each document is upgraded through consecutive code versions, and to each version only once.
+
+    The checker also deploys those versions.
 
     bundles: all versions of the code, oldest first. The first is deployed during warm-up.
     """

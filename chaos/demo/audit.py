@@ -25,7 +25,7 @@ CONVERGED_TIMEOUT_S: Final = 60.0
 class Audit:
     """The result of checking the demo's document on all nodes.
 
-    lost, duplicated: the number of missing and surplus messages in the history, on the worst node.
+    lost, duplicated: the number of missing and surplus messages in the history, on the node with the most such errors.
     in_order: whether every message is at its expected index with its payload.
     text_matches: whether every node returns the expected text, for both a linearizable read and a replica read.
     hashes_equal: whether all replicas have the same checkpoint at the same position.

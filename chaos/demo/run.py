@@ -83,9 +83,10 @@ class Progress:
 class Kill:
     """A planned leader kill, `delay_ms` after message number `message` is acknowledged. The node restarts after `down_ms`.
 
-    hold_at: sending pauses before this message until the previously killed node has rejoined, so that failures do not overlap.
-    before: sending pauses before this message until the leader is dead, so that messages follow the kill even if a busy machine
-    delays it.
+    hold_at: the number of the message before which sending pauses until the previously killed node has rejoined. This keeps
+    failures from overlapping.
+    before: the number of the message before which sending pauses until the leader is dead. This ensures that some messages are
+    sent after the kill, even if a busy machine delays the kill.
     """
 
     message: int
@@ -259,8 +260,8 @@ class _Writer:
     acks_s: the arrival time of each batch of responses.
     held_s: the total time for which sending was deliberately paused.
     in_order: whether every response had the expected position.
-    released: set when the killed node has rejoined; sending may continue past the next `hold_at`.
-    killed: set when the leader is dead; sending may continue past `before`.
+    released: set when the killed node has rejoined; sending may continue past the next `Kill.hold_at`.
+    killed: set when the leader is dead; sending may continue past `Kill.before`.
     """
 
     def __init__(self, client: Client, payloads: list[bytes], spectator: Spectator) -> None:

@@ -73,7 +73,7 @@ class ModelledCluster:
     records: the membership record of each peer.
     down: the crashed peers.
     died_ms: the time at which the core declared each peer dead.
-    step_us: the CPU time of each step.
+    step_us: the CPU time of each call into the gossip core.
     """
 
     def __init__(self, peers: int, seed: int, loss: float) -> None:

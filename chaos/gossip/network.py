@@ -44,7 +44,8 @@ class Host:
 
     late: the events that arrived while it was paused.
     changes: the membership changes that it reported, with their times.
-    superseded_by: the newest later generation of this node that it has learned of.
+    superseded_by: the highest boot generation of the same node, newer than its own, that this process has learned of; 0 if
+    none.
     """
 
     name: NodeId

@@ -38,7 +38,7 @@ LOOK_EVERY_MS: Final = 100
 class Plan:
     """The parameters of a gossip simulation.
 
-    seconds: the combined simulated duration of the calm and faults phases.
+    seconds: the combined simulated duration of the phase without faults and the phase with faults.
     `Network` describes the fault and zone options.
     """
 

@@ -80,7 +80,7 @@ class Writer:
 class Audience(Users):
     """The writers and viewers of a soak test, which run for the duration of an `async with` block.
 
-    See WRITERS for `writers`.
+    The constant `WRITERS` documents the argument `writers`.
     """
 
     def __init__(self, live: LiveCluster, viewers: int, writers: Mapping[str, float] = WRITERS) -> None:

@@ -14,7 +14,7 @@ AFTERMATH_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A fault that was injected into a node. For an instantaneous fault such as a crash, it ends as soon as it begins."""
+    """A fault that was injected into a node. An instantaneous fault, such as a crash, has equal start and end times."""
 
     what: str
     began_s: float

@@ -20,7 +20,10 @@ GREED_S: Final = 0.05
 
 
 class SmallDisk:
-    """A small tmpfs disk that a test can fill with a ballast file. While `taken` is true, `stay_greedy` keeps it full."""
+    """A small tmpfs disk that a test can fill with a ballast file.
+
+    While the attribute `taken` is true, the function `stay_greedy` refills any space that becomes free.
+    """
 
     def __init__(self, path: Path, size_bytes: int) -> None:
         self.path = path

@@ -32,11 +32,11 @@ LINE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class Seen(msgspec.Struct):
-    """A status report from the subprocess that runs the viewers.
+    """A status report from the subprocess that runs the viewers of a soak test.
 
     number: the highest number that all viewers have seen.
     at: the number of viewers on each gateway.
-    pauses, stalls: those recorded since the previous report.
+    pauses, stalls: the viewers' long waits and the stalls of the subprocess itself, since the previous report.
     error: the first error that a viewer received.
     """
 
@@ -68,7 +68,7 @@ class Viewer:
     """A client that watches a document that changes every `pace_s` seconds, and records late updates.
 
     seen: the last number that it received.
-    pauses: the list to which it appends its waits.
+    pauses: the list to which it appends each unusually long wait for an update.
     """
 
     def __init__(self, addresses: Sequence[str], number: int, pace_s: float, pauses: list[Pause]) -> None:
@@ -142,7 +142,7 @@ async def _serve(count: int, pace_s: float) -> None:
 class Crowd:
     """A handle on the subprocess that runs the viewers of a soak test. Use it with `async with`.
 
-    pauses, stalls: all that the subprocess has reported so far.
+    pauses, stalls: the viewers' long waits and the stalls of the subprocess itself, as reported so far.
     at: the number of viewers on each gateway in the latest report.
     """
 

@@ -37,7 +37,10 @@ def record_policy_admits_all(patch: Patch) -> None:
 def resumed_patch_shared_across_the_gate(patch: Patch) -> None:
     @dataclass(frozen=True)
     class Step:
-        """A replacement for the fanout's patch cache key that ignores `afresh` in comparisons."""
+        """A mutant's replacement for the key under which a node caches the patches that it sends to viewers.
+
+        Unlike the real key, it ignores the field `afresh` in comparisons.
+        """
 
         held: Sight
         sight: Sight

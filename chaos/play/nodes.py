@@ -31,7 +31,7 @@ class Takeover:
 class Nodes:
     """The supervisor of the nodes of `moot play`, which kills the leader on request and restarts stopped nodes.
 
-    live: a cluster with a single document shard, so that one node leads all documents on the page.
+    live: a cluster with a single document shard, so that one node leads all documents that the web page uses.
     """
 
     def __init__(self, live: LiveCluster) -> None:

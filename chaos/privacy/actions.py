@@ -31,11 +31,12 @@ OPENING: Final = "show label write"
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """A script of the owner's commands for a privacy test, with an optional follow-up by the viewer.
+    """The script of commands that a document's owner sends in a privacy test, with an optional follow-up by the viewer.
 
     script: the commands, separated by commas.
-    then: the viewer's follow-up, which receives the slot's name and the index at which the watch started.
-    fits: whether the script applies to a generated class.
+    then: the viewer's follow-up. It receives the name of the field that holds the secrets, and the document index at which the
+    watch started.
+    fits: whether the script applies to a given generated document class.
     """
 
     script: str

@@ -21,7 +21,9 @@ CANDIDATES: Final = 40
 
 
 class Case(NamedTuple):
-    """One privacy test case: a generated class, a script of commands, and the event that affects the viewer's watch."""
+    """One privacy test case: a generated document class, a script of commands, and the event that affects the viewer's
+    watch.
+    """
 
     shape: Shape
     action: str

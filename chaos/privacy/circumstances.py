@@ -26,8 +26,9 @@ class Circumstance:
     """An event, such as a reconnect or an upgrade, that affects the viewer's watch during a privacy test's script.
 
     play: runs the script with the event.
-    fits: whether the event applies to a generated class.
-    only: the single action to pair it with, if it occurs after the script and needs a value that is still hidden then.
+    fits: whether the event applies to a given generated document class.
+    only: if set, the event is paired only with the script (`Action`) of this name. This is for events that occur after the
+    script, and need a value that is still hidden at that time.
     """
 
     play: Callable[[World, Script], bool]

@@ -23,10 +23,10 @@ VIEWER: Final = "bob@acme"
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """Source fragments for one type of secret value in a generated class.
+    """Source fragments for one type of secret value in a document class that the privacy tests generate.
 
     made: an expression that builds a secret from the string `value`.
-    amend, wipe: statements that extend and blank the secret at `{0}` in place.
+    amend, wipe: statements that extend and blank the secret in place, respectively. `{0}` stands for the secret.
     copy: an expression that copies it.
     """
 
@@ -54,10 +54,12 @@ FILE: Final = Leaf(
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """Source fragments for a container of the record `Note`, which holds the secret in a generated class.
+    """Source fragments for a container of `Note` records in a document class that the privacy tests generate.
 
-    store: a statement that stores `note` in the container at `{0}`.
-    note: an expression that retrieves it.
+    A `Note` holds the secret. In the fragments, `{0}` stands for the container.
+
+    store: a statement that stores `note` in the container.
+    note: an expression that retrieves that note.
     options: additional arguments for the field's declaration.
     begin: a statement that fills the container with other notes.
     """
@@ -84,11 +86,12 @@ TABLE: Final = Holder("Table[Note]", _REPLACE_ROW, "list({0})[-1]")
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The location of the secret in a generated class. Without a holder, it is a top-level field, unless its rule needs a
-    record.
+    """The location of the secret in a document class that the privacy tests generate.
 
-    keyed: the secret is the key of its row, so it cannot change in place.
-    plain_draft: the draft is a string, so that the class has no other field of the secret's type.
+    If the place has no container (`Holder`), the secret is a top-level field, unless its visibility rule needs a record.
+
+    keyed: whether the secret is the key of its row, and so cannot change in place.
+    plain_draft: whether the field that holds a draft of the secret is a string, so that no other field has the secret's type.
     """
 
     leaf: Leaf = STRING
@@ -129,14 +132,15 @@ class Level(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """The visibility rule that hides the secret in a generated class.
+    """The visibility rule that hides the secret in a document class that the privacy tests generate.
 
     condition: the body of its policy. Without one, the secret is private.
     gates: the source of a gate that calls the policy `may_see`, and of an open gate with the same name.
-    only_at_exit: the field is private, so only the exit evaluates a policy.
+    only_at_exit: whether the field is private, so that a policy is evaluated only on the path (`Exit`) that could leak the
+    secret.
 
-    Every condition must admit the owner, and must admit the viewer between the steps `show` and `hide`. The oracle in
-    `model.py` assumes nothing else about a rule.
+    Every condition must admit the owner, and must admit the viewer from a script's `show` operation until its `hide` operation.
+    The oracle in `model.py` assumes nothing else about a rule.
     """
 
     level: Level
@@ -163,16 +167,18 @@ RULES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Spelling:
-    """One syntactic way to declare a visibility rule, as a source template for the class `{name}` that derives from `{parent}`.
+    """One syntactic way to declare a visibility rule in a privacy test, as a source template.
+
+    The template defines the class `{name}`, which derives from `{parent}`. Its other placeholders are:
 
     {policies}, {declared}: the intended policies and field declaration.
-    {wide}, {public}: the same names, but open to every viewer.
+    {wide}, {public}: policies and a field declaration with the same names, but open to every viewer.
     {annotated}: the declaration inside `Annotated`.
     {head}, {rest}: the other members.
     {policy}: the name of the policy that takes (self, who).
 
-    mistaken: the rules for which this form is an authoring mistake that `deploy` may reject. It is then generated only for
-    reads of a plain field.
+    mistaken: the rules for which this form is an authoring mistake that `deploy` may reject. With those rules, the form is
+    tested only for a secret that is a top-level field and is probed by a read.
     """
 
     classes: str
@@ -229,18 +235,20 @@ SPELLINGS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """A channel other than the watch through which a secret could leak from a generated class, such as a response or an export.
+    """A path other than the watch, such as a response or an export, through which a privacy test's secret could leak.
 
-    channel: its name in the viewer's recording.
+    channel: the name of this path in the record of what the viewer received.
     ask: the request with which the viewer probes it.
     members: the source of the document's members that implement it.
     before, beside: the source of other classes, placed above and below the document.
     after: a statement that ends each command.
-    mistaken: its access check contains an authoring mistake. It is then generated only for a plain field with a policy.
-    refusable: `deploy` may reject it.
+    mistaken: whether the path's access check contains an authoring mistake. If so, it is tested only for a top-level field with
+    a policy.
+    refusable: whether `deploy` may reject a class with this path.
 
-    `source.py` fills in the placeholders and adds an access check where the rule needs one, because a handler or view may
-    deliberately reveal a hidden field of the document, though never a hidden field of a record.
+    `source.py` fills in the placeholders and adds an access check where the visibility rule needs one. The check is needed
+    because Moot lets a handler or view deliberately reveal a hidden field of the document. A hidden field of a record can never
+    be revealed in this way.
     """
 
     channel: str
@@ -339,7 +347,10 @@ EXITS: Final = {
 
 
 class Shape(NamedTuple):
-    """The specification of one generated document class, as the names of its values in the four dimensions."""
+    """The specification of one document class that the privacy tests generate.
+
+    It names one value in each of four dimensions: `Place`, `Rule`, `Spelling` and `Exit`.
+    """
 
     place: str
     rule: str

@@ -58,7 +58,7 @@ class Failure(NamedTuple):
 class Matrix:
     """The runner of the privacy test matrix, which accumulates coverage and failures.
 
-    seed: determines the covering set, the values and the simulations.
+    seed: determines the choice of test cases, the secret values and the simulations.
     on_failure: called immediately for each failure.
     ran: the classes that were deployed.
     refused: the classes that `deploy` rejected, with the reason.

@@ -24,7 +24,7 @@ worlds. This matters because the fact that an export changed is public by design
 
 
 class Step(NamedTuple):
-    """One step of a command in a privacy test's script; see `actions.py`.
+    """One operation within a command in a privacy test's script; see `actions.py`.
 
     `is_hidden` marks a value that differs between runs.
     """
@@ -80,8 +80,8 @@ def visible(commands: list[list[str]], *, private: bool) -> set[Origin]:
 class Scripts(NamedTuple):
     """The three instances of one script that a noninterference test compares.
 
-    first, second: differ in all hidden values, including their lengths.
-    control: differs from `first` in all visible values.
+    first, second: two instances that differ in all hidden values, including the lengths of those values.
+    control: an instance that differs from `first` in all visible values.
     """
 
     first: Script

@@ -17,7 +17,7 @@ NOWHERE: Final = (0, -1)
 
 
 class Watcher:
-    """A watch on a simulated node whose credit and resumption the test controls.
+    """A watch on a simulated node, for which a privacy test decides when to grant flow-control credit and when to resume.
 
     Its methods only submit operations and do not run the node, so several calls can arrive in one batch.
 

@@ -46,9 +46,9 @@ class Code:
 
 
 class World:
-    """One of the runs that a noninterference test compares: a simulated document that its owner and a viewer are watching.
+    """One of the runs that a noninterference test compares: a simulated document that is watched by its owner and a viewer.
 
-    The constructor executes the opening command.
+    The constructor executes the opening command, with which every script begins.
 
     guesses: the values whose blobs the viewer tries to fetch. They are the same in all runs.
     """

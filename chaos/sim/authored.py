@@ -95,7 +95,9 @@ CREATED_MS: Final = 10_000.0
 
 @dataclass(frozen=True, slots=True)
 class AuthoredPlan:
-    """The plan for one run of an author's chaos test: its declaration, code versions and actor steps.
+    """The plan for one simulated run of a document author's chaos test.
+
+    It holds the test's declaration, the code versions, and the scheduled actions of the actors (simulated users).
 
     spaces: the bundles to deploy (see `spaces_of`).
     versions: the versions of the document's code.
@@ -449,7 +451,8 @@ class Authored(Observer):
 class _Seat:
     """The adapter between one actor of an author's test and its simulated client. Implements `cluster.chaos.actor.Seat`.
 
-    The actor performs one step at a time: a step that is due while it waits for a response is skipped.
+    The actor performs one scheduled action at a time. An action that becomes due while the actor waits for a response is
+    skipped.
     """
 
     def __init__(self, authored: Authored, world: World, plan: AuthoredPlan, number: int) -> None:

@@ -32,7 +32,9 @@ Result = TypeVar("Result")
 
 
 class BareNode(Protocol):
-    """The interface to a node core that runs without a gateway or gossip, and whose owner drives its turns."""
+    """The interface to a node core that runs without a gateway or gossip. The code that creates the core also runs its
+    turns.
+    """
 
     core: NodeCore
     engine: Any
@@ -46,7 +48,7 @@ class BareNode(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class BareWay(Way):
-    """A transport for admin commands that calls bare node cores directly, using node names as addresses.
+    """A transport for admin commands that calls node cores directly, without a gateway. Node names serve as addresses.
 
     nodes: the running nodes.
     now_ms: the nodes' monotonic clock.

@@ -33,7 +33,7 @@ class Suite:
 
     option: the command-line option that selects the suite.
     marks: the rare events that its seeds should reach.
-    exhaustive: whether a sweep fails if it misses one of them.
+    exhaustive: whether a sweep over many seeds fails if it misses one of those events.
     """
 
     draw: Drawn
@@ -61,7 +61,7 @@ SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("epis
 class Totals:
     """The combined results of a sweep over many seeds.
 
-    seeds_with: the number of seeds that reached each coverage mark.
+    seeds_with: the number of seeds that reached each rare event that the simulator counts.
     """
 
     seeds: int = 0

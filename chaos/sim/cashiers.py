@@ -57,10 +57,10 @@ FROZEN: Final = 0.03
 class Provider:
     """A fake payment provider that records one charge per ask, and its refund.
 
-    lost: asks whose charge may go unnoticed, because a process was killed, the ask expired before the next attempt, or the
-    document no longer knows the outcome of an answer.
-    repeated: asks for which a process reran the function while it held an undelivered receipt, and undo asks for which it ran
-    the function.
+    lost: the asks whose charge may never be reported to the document or refunded. This happens if a worker process was killed,
+    if the ask expired before the next attempt, or if the document no longer knows the outcome of an answer.
+    repeated: the asks for which a worker process ran the function again although it still held an undelivered receipt. It also
+    contains the undo asks (requests to compensate for an answer) for which a process ran the original function.
     """
 
     def __init__(self) -> None:
@@ -318,7 +318,10 @@ class _Asks:
 
 
 class _WorkStream(Stream):
-    """A simulated work stream to a node. It is served by the real gateway `Worker`, for which it acts as the gRPC context."""
+    """A simulated stream over which a worker leases asks from a node.
+
+    The real gateway `Worker` serves the stream, and uses this object as its gRPC context.
+    """
 
     def __init__(
         self, world: World, node: SimulatedNode, source: random.Random, came: Callable[[wire.WorkResponse | None], None]
@@ -375,7 +378,7 @@ class _WorkStream(Stream):
 
 
 class _WorkBackend(_Backend):
-    """A gateway backend for work streams on a simulated node. It exposes the data shards as its partitions (`parts`)."""
+    """A gateway backend that serves workers' streams on a simulated node. Its `parts` are the shards that hold documents."""
 
     def __init__(self, node: SimulatedNode, loop: SimulatedLoop) -> None:
         super().__init__(node)

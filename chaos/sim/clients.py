@@ -377,9 +377,9 @@ class Search(Pages):
 class UnaryCall:
     """A single operation on its own stream, retried under its idempotency key until it gets a final response.
 
-    It backs off like a real client, but retries sooner than the server requests, which must be harmless.
+    It backs off like a real client, but retries sooner than the server asks it to, to test that early retries are harmless.
 
-    once: never retry if the operation may have taken effect. It then has no idempotency key.
+    once: whether to stop retrying as soon as the operation may have taken effect. Such a call has no idempotency key.
     gateways: the nodes to try; all by default.
     """
 

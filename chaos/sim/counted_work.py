@@ -75,7 +75,10 @@ def _noted(place: Any, name: str, note: Callable[..., object]) -> Iterator[None]
 
 
 class _Club:
-    """The driver of the phase: it exercises one `club` document and counts the decoding and policy evaluations it causes."""
+    """The driver of the simulation phase that bounds the work that requests may cause.
+
+    It sends requests to one `club` document, and counts the decoding operations and policy evaluations that they cause.
+    """
 
     def __init__(self, world: World) -> None:
         self._world = world

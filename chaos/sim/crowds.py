@@ -74,7 +74,7 @@ def draw_crowd(streams: Streams) -> CrowdPlan | None:
 class CrowdWork(Workload):
     """A generator of the writes to a document with thousands of viewers.
 
-    There are few, because each fans out to all of them.
+    It generates few writes, because each write fans out to all viewers.
     """
 
     def draw_shown(self) -> tuple[Work, ...]:

@@ -153,7 +153,7 @@ class StoryPlan:
     which: the index of the first affected node or zone, modulo their number.
     away_ms: the downtime of a machine that returns.
     for_good: whether a zone is lost permanently.
-    phases: the duration of faults and writes, in multiples of SAFETY_MS.
+    phases: how long faults and writes last, in multiples of `SAFETY_MS`, the length of the usual fault injection phase.
     """
 
     story: Story

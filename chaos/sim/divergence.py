@@ -70,7 +70,9 @@ PRINCIPAL = "planter@chaos"
 
 
 class Divergences(Checker):
-    """A checker that makes replicas of special documents diverge, and verifies that they heal or freeze for a valid reason.
+    """A checker that makes the replicas of dedicated test documents diverge.
+
+    It verifies that each such document is either healed, or frozen for a valid reason.
 
     leaking: the nodes on which handlers currently see the node's name as a nondeterministic value.
     """

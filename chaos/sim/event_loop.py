@@ -31,7 +31,7 @@ class Clock(Protocol):
 class SimulatedLoop:
     """A minimal asyncio event loop that runs the tasks of one simulated process on simulated time.
 
-    runs: called with each action, which it may run immediately, later or never.
+    runs: called with each callback that is ready to run. It may run the callback immediately, later or never.
     """
 
     def __init__(self, clock: Clock, runs: Runs = lambda action: action()) -> None:

@@ -23,7 +23,11 @@ CRASH_POINTS = ("anywhere", "stepped", "sending", "sent", "written", "synced", "
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """The base class of injected faults. A fault is active from `start_ms` to `end_ms` of the safety phase."""
+    """The base class of injected faults.
+
+    A fault is active from `start_ms` to `end_ms`. Both are measured from the start of the safety phase, the part of a run in
+    which faults are injected.
+    """
 
     start_ms: float
     end_ms: float
@@ -57,11 +61,11 @@ def _short(value: object) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Crash(Fault):
-    """A fault that crashes the process of `node` at `point` in a turn, and restarts it at `end_ms`.
+    """A fault that crashes the process of `node` when a turn reaches `point`, and restarts the process at `end_ms`.
 
     keep: the share of unsynced batches that survive: 1 for a process crash, less for a power failure.
     host_down: whether connection attempts time out. Otherwise they are refused, which proves that the process is down.
-    passes: how many times the process passes the point before it crashes there.
+    passes: how many times the process passes `point` before it crashes there.
     """
 
     node: NodeId
@@ -73,7 +77,9 @@ class Crash(Fault):
 
 @dataclass(frozen=True, slots=True)
 class PowerLoss(Fault):
-    """A power failure on all nodes simultaneously. Writes after the first lost one still reach the disks.
+    """A power failure on all nodes simultaneously.
+
+    The disks reorder unsynced writes, so a write can survive although an earlier one is lost.
 
     keep: the share of unsynced batches that survive, as in `Crash`.
     """
@@ -90,14 +96,18 @@ class Pause(Fault):
 
 @dataclass(frozen=True, slots=True)
 class LongStep(Fault):
-    """A fault that blocks a node in one long step, such as rendering a very large view. The node keeps sending heartbeats."""
+    """A fault that blocks a node in one long computation, such as rendering a very large view. The node keeps sending
+    heartbeats.
+    """
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class Wipe(Fault):
-    """A fault that crashes a node and restarts it at `end_ms` with its old name but an empty disk. Peers must fence it."""
+    """A fault that crashes a node and restarts it at `end_ms` with its old name but an empty disk. Peers must reject
+    that node.
+    """
 
     node: NodeId
 
@@ -106,7 +116,7 @@ class Wipe(Fault):
 class TornCrash(Fault):
     """A power failure on `node` that loses a synced write from the middle of its write-ahead log.
 
-    The storage engine must then fail to open. If no later write exists, this is an ordinary power cut.
+    The storage engine must then fail to open. If no write follows the lost one, this is an ordinary power cut.
     """
 
     node: NodeId
@@ -132,12 +142,13 @@ class LeaderCrash(Fault):
 class LeaderCut(Fault):
     """A fault that partitions the current leader of `shard` from all other nodes, but not from its clients.
 
-    rate: the speed of its monotonic clock during the fault. With a slow clock, it acts as leader for longer.
-    lag_ms: how long only heartbeats reach it afterwards, as when one connection to a peer recovers before the others.
-    partly: whether one other node still reaches it.
-    last_ms: if above 0, when that node restarts and is partitioned too.
-    way: "both", "inward" (it cannot receive) or "outward" (it cannot send).
-    refused: whether its host refuses connections, which the others take as proof that its process is down.
+    rate: the speed of the leader's monotonic clock during the fault. With a slow clock, it acts as leader for longer.
+    lag_ms: for how long after the partition ends only heartbeats reach the leader, as when one of the connections to a peer
+    recovers before the others.
+    partly: whether one other node can still reach the leader.
+    last_ms: if above 0, the delay after which that one node restarts and is partitioned from the leader too.
+    way: "both", "inward" (the leader cannot receive) or "outward" (the leader cannot send).
+    refused: whether the leader's host refuses connections. The other nodes take this as proof that its process is down.
     """
 
     shard: int
@@ -169,7 +180,10 @@ class LeaderPause(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Partition(Fault):
-    """A network partition that blocks the given directed links. Their connections break after `delay_ms` of silence."""
+    """A network partition that blocks the given directed network links.
+
+    The connections on those links break after `delay_ms` of silence.
+    """
 
     links: tuple[Link, ...]
     delay_ms: float
@@ -177,7 +191,7 @@ class Partition(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Flapping(Fault):
-    """A fault that repeatedly partitions and heals the given links, once per `period_ms`."""
+    """A fault that repeatedly partitions and heals the given network links, once per `period_ms`."""
 
     links: tuple[Link, ...]
     period_ms: float
@@ -185,7 +199,7 @@ class Flapping(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Slow(Fault):
-    """A fault that adds `delay_ms` of latency, on average, to frames on the given links."""
+    """A fault that adds `delay_ms` of latency, on average, to frames on the given network links."""
 
     links: tuple[Link, ...]
     delay_ms: float
@@ -193,7 +207,10 @@ class Slow(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Congested(Fault):
-    """A fault that fills the send buffers of the given links, which stay connected but reject all frames except heartbeats."""
+    """A fault that fills the send buffers of the given network links.
+
+    The links stay connected, but reject all frames except heartbeats.
+    """
 
     links: tuple[Link, ...]
 
@@ -216,7 +233,10 @@ class Unruly(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Break(Fault):
-    """A fault that breaks the connections on the given links, or one traffic class of each. Frames in flight are lost."""
+    """A fault that breaks the connections on the given network links. Frames in flight are lost.
+
+    It breaks either all connections of a link, or only the connection for one class of traffic.
+    """
 
     links: tuple[Link, ...]
 
@@ -240,7 +260,10 @@ class ClientRestart(Fault):
 
 @dataclass(frozen=True, slots=True)
 class SlowSync(Fault):
-    """A fault that adds `delay_ms` to each disk sync of a node. Beyond an election timeout, the disk counts as hung."""
+    """A fault that adds `delay_ms` to each disk sync of a node.
+
+    If the delay exceeds an election timeout, the disk counts as hung.
+    """
 
     node: NodeId
     delay_ms: float
@@ -248,7 +271,10 @@ class SlowSync(Fault):
 
 @dataclass(frozen=True, slots=True)
 class SyncFails(Fault):
-    """A fault that fails a node's next disk sync, ending its process. It restarts at `end_ms` without its unsynced writes."""
+    """A fault that fails a node's next disk sync, which ends the node's process.
+
+    The process restarts at `end_ms` without its unsynced writes.
+    """
 
     node: NodeId
 
@@ -297,7 +323,10 @@ class HighWater(Fault):
 
 @dataclass(frozen=True, slots=True)
 class NoRoom(Fault):
-    """A fault that temporarily fills a node's disk. The node keeps running on its disk reserve, which suffices for votes."""
+    """A fault that temporarily fills a node's disk.
+
+    The node keeps running on the space of its disk reserve, which is enough to persist its Raft votes.
+    """
 
     node: NodeId
 
@@ -306,7 +335,7 @@ class NoRoom(Fault):
 class BitFlip(Fault):
     """A fault that flips one bit of a stored value in a column family.
 
-    In BUNDLES it corrupts only code, and only if other nodes have a copy.
+    In the column family BUNDLES, it corrupts only deployed code, and only if other nodes have a copy of that code.
     """
 
     node: NodeId
@@ -333,7 +362,7 @@ class Misdirected(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Divergence(Fault):
-    """A fault that makes replicas diverge: the handlers of a special document see a nondeterministic value on `node`.
+    """A fault that makes replicas diverge: the handlers of a dedicated test document see a nondeterministic value on `node`.
 
     everywhere: whether every node sees a different value, so that no majority agrees.
     """

@@ -32,7 +32,7 @@ RECOVERY_MS = 5_000.0
 
 
 class LeaderFault(enum.Enum):
-    """A kind of gray failure that a leader keeps after all other faults are healed.
+    """A kind of gray failure that continues to affect a leader after all other faults are healed.
 
     DEAF: it can send but not receive.
     MUTE: it can receive but not send.

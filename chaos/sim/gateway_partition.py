@@ -33,7 +33,7 @@ NAME = ("ledger", "a")
 
 
 class Parting(Enum):
-    """The kind of network partition between a gateway and a leader."""
+    """The kinds of network partition that the simulator can inject between a gateway and a shard leader."""
 
     UNHEARD = "the gateway has just started: it is connected to the leader, and has not heard it yet"
     ONE_WAY = "the gateway still hears the leader"

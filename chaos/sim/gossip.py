@@ -41,7 +41,7 @@ class SimulatedGossip:
     """The driver that connects one process's real gossip core to the simulated network and clock.
 
     own: the node's address.
-    known: the cluster's nodes when the node last ran.
+    known: the cluster's nodes as this node knew them before its process last stopped.
     secrets: the cluster secrets; None in a plain cluster.
     """
 

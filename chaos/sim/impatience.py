@@ -35,7 +35,7 @@ def is_impatient(scenario: Scenario) -> bool:
 class Impatience(Observer):
     """An observer that closes and reopens watches during leader failovers.
 
-    It affects only documents whose viewers also leave.
+    It affects only those documents for which the workload itself also closes watches.
     """
 
     def __init__(self, world: World) -> None:

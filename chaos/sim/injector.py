@@ -45,8 +45,8 @@ class Injector:
     The other tables have one entry per active fault, keyed by the fault's `id`:
     _frozen: the process incarnation that the fault paused.
     _flapping: whether the fault's links are currently partitioned.
-    _found: for a fault that targets a leader, the equivalent fault at the node that was leading.
-    _slewed, _stopped: the leader whose clock the fault changed, or that it paused.
+    _found: for a fault that targets whichever node leads a shard, the equivalent fault for the specific node that was leading.
+    _slewed, _stopped: the leader whose clock the fault changed, and the leader that the fault paused, respectively.
     """
 
     def __init__(self, world: World) -> None:

@@ -28,7 +28,9 @@ _WHO = str(Principal("tardy", "sim"))
 
 
 class LateRepeats(Observer):
-    """A simulated client that retries calls after their idempotency keys were evicted, in the seeds that enable it."""
+    """A simulated client that retries calls after the document has evicted their idempotency keys, in the seeds that
+    enable it.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -31,7 +31,8 @@ class LoneNode:
 
     engine: its disk.
     generation: its boot generation (see `CoreDependencies`).
-    lost: the other nodes of its cluster. A node of a new cluster has none; it reads the run's archive but never writes to it.
+    lost: the other nodes of its cluster, all of which were lost. It is empty for the node of a newly restored cluster, which
+    reads the run's archive but never writes to it.
     """
 
     def __init__(self, world: World, name: NodeId, engine: MemoryEngine, generation: int, lost: list[NodeId]) -> None:

@@ -67,8 +67,8 @@ def listed(name: NodeId) -> InitialNode:
 class SimulatedMembership:
     """The real membership tasks of one simulated node process: registration, joins, draining and gossip.
 
-    known: the cluster's nodes when the node last ran.
-    keep: saves that list for the next process.
+    known: the cluster's nodes as this node knew them before its process last stopped.
+    keep: saves that list for the node's next process.
     secrets: the cluster secrets; None in a plain cluster.
     """
 

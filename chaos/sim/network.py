@@ -68,17 +68,17 @@ class Connection:
     """The state of a simulated one-way connection between two nodes, including the faults that affect it.
 
     life: incremented on every connect and break, to recognize frames from an earlier connection.
-    broken: the lane that is down while the others work.
+    broken: the traffic class (`Lane`) that is down while the others work, if any.
     cuts: the number of active partitions on the link.
     held: the frames that a partition holds back.
     silence_timer: whether a timeout is running for those frames.
     congested: the number of active congestion faults.
     wanted: whether the sender tries to connect.
-    barred: whether the receiver has fenced the sender, which was removed from the cluster.
+    barred: whether the receiver rejects the sender, because the sender was removed from the cluster.
     refused: whether the sender has already seen its connection attempt refused.
     sent: the sequence number of the last ordered frame.
-    due: for each lane, the sequence numbers of the ordered frames in flight.
-    early: ordered frames that overtook one that a partition held back.
+    due: for each traffic class, the sequence numbers of the ordered frames in flight.
+    early: the ordered frames that arrived ahead of an earlier frame, because a partition held the earlier frame back.
     """
 
     sender: NodeId

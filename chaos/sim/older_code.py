@@ -32,7 +32,7 @@ def as_of_0_2(bundle: bytes) -> bytes:
 
 
 class OlderCode(Observer):
-    """A simulated operator that deploys the first bundle in the newest format to a cluster that runs code from release 0.2.
+    """A simulated operator that deploys a bundle in the newest format to a cluster whose bundles all date from release 0.2.
 
     newest: the bundle to deploy, if the scenario enables it.
     """

@@ -41,7 +41,10 @@ _WHO = str(Principal("mender", "sim"))
 
 
 class OperatorEdits(Observer):
-    """A simulated operator that repairs and forks documents in `STEPS` sequential changes, if the scenario enables it."""
+    """A simulated operator that repairs documents and forks (copies) them, if the scenario enables it.
+
+    It makes `STEPS` such changes, one after another.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

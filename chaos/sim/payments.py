@@ -37,7 +37,10 @@ KEY: Final = "t0"
 
 
 class Payments(Observer):
-    """A simulated operator that prepays a space and checks that its balance is enforced, in runs with `till` documents."""
+    """A simulated operator that prepays a space and checks that the space's balance is enforced.
+
+    It is active in runs whose workload has `till` documents, which live in that space.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -44,7 +44,7 @@ def _nothing(_: LogCommand) -> None:
 class _LoneNode:
     """A single-node cluster that loses power at random commands, together with the client that checks it.
 
-    _told: the newest position of each purse that the client has observed.
+    _told: the newest position of each `purse` document that the client has observed.
     """
 
     def __init__(self, world: World) -> None:

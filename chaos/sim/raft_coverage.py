@@ -104,7 +104,9 @@ def observed(marks: Counter[str]) -> Iterator[None]:
 
 
 class _Before:
-    """The state of a Raft core before a step, which is compared with the state afterwards to count rare code paths."""
+    """The state of a Raft core before it processes an input, which is compared with the state afterwards to count rare code
+    paths.
+    """
 
     __slots__ = (
         "asleep",

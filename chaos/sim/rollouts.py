@@ -44,7 +44,7 @@ PAUSES_MS: Final = (0.0, 50.0, SAFETY_MS / 4)
 
 
 class Order(enum.Enum):
-    """A step of a rollout: deploy new code to the canary documents, deploy it to all documents, or roll it back."""
+    """One stage of a rollout: deploy new code to the canary documents, deploy it to all documents, or roll it back."""
 
     CANARY = "canary"
     ALL = "all"
@@ -63,7 +63,7 @@ class Rollout:
     """The plan for a staged deployment of new code to one space.
 
     canaries: the keys that get the code first.
-    orders: the steps, each with the delay before it.
+    orders: the stages, each with the delay before it.
     """
 
     space: str

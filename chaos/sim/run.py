@@ -91,7 +91,7 @@ class Outcome:
     trace: a digest of all events, which is equal for identical runs.
     ring, log, calls: the last events, the log and all client calls. Set only for failed runs, or on request.
     availability: the write availability, in runs with a membership scenario (`chaos.sim.days`).
-    story, document: for a failed author's test, its log and the state or view that failed the check.
+    story, document: if a document author's chaos test failed, its log and the state or view that failed the check.
     """
 
     seed: int

@@ -125,7 +125,7 @@ SMALL_CROWDS = 0.3
 class Limits:
     """The size, settings and timing parameters of one simulated cluster. Most fields are named after a production setting.
 
-    entry_cost_ms: the simulated time to apply an entry, which makes apply time slices expire.
+    entry_cost_ms: the simulated time to apply a log entry. It lets a node use up its time slice for applying entries.
     drift: the rate of each node's monotonic clock.
     skew_ms: the error of each node's wall clock.
     sync_ms: the average duration of a disk sync.
@@ -134,13 +134,14 @@ class Limits:
     invariants_checked: whether Raft runs its expensive assertions after every step.
     operation_timeout_ms: the client's timeout, after which the outcome is unknown.
     principals: the number of users that the clients belong to. One user may have several sessions.
-    commands_max: commands per log entry. With fewer, a failing leader leaves more entries uncommitted.
+    commands_max: the maximum number of commands per log entry. With a lower limit, a failing leader leaves more entries
+    uncommitted.
     reply_timeout_ms: the time without a response after which a client closes its stream.
     snapshot_chunk_bytes: the size of a snapshot chunk.
     snapshot_bytes_per_second: the rate limit for snapshot and history transfers.
-    leader_fault: a fault that one leader keeps after all others are healed.
-    crowds: the thresholds for serving viewers through watch groups.
-    notice_after_ms: how long a new commit index waits to be piggybacked on entries.
+    leader_fault: a fault that continues to affect one leader after all other faults are healed.
+    crowds: the thresholds at which viewers of the same document are served together, as a watch group.
+    notice_after_ms: how long a leader waits to piggyback a new commit index on new entries before it sends the index alone.
     """
 
     nodes: int
@@ -193,8 +194,10 @@ class Limits:
 class Scenario:
     """The complete input of one simulated run: the cluster's limits, the workload, the faults and the optional phases.
 
-    upgrades_ms: when each later version of the ledger is deployed.
-    operator_edits: whether an operator repairs and forks documents.
+    Below, "convergence" is the point at which all faults are healed and the replicas have caught up.
+
+    upgrades_ms: when each later version of the `ledger` document's code is deployed.
+    operator_edits: whether an operator repairs documents and forks (copies) them.
     thaws: whether an operator thaws frozen documents.
     erasures: whether an operator erases documents. This also shortens log retention.
     uploads: whether clients upload large files (`chaos.sim.uploading`).
@@ -211,11 +214,12 @@ class Scenario:
     archive: the archive's configuration and the faults of its object store.
     history_ms: the minimum age at which nodes delete history.
     authored: an author's chaos test, whose actors are then the clients.
-    sites: whether BUGGIFY sites are enabled (`chaos.sim.buggify`).
-    newest_code_ms: when a cluster with code from release 0.2 gets its first newer bundle (`chaos.sim.older_code`).
-    bounds: the production constants that are shrunk.
+    sites: whether the fault injection sites are enabled (`chaos.sim.buggify`).
+    newest_code_ms: when a cluster whose bundles date from release 0.2 gets its first bundle in the newest format
+    (`chaos.sim.older_code`).
+    bounds: the production constants that this run overrides with smaller values.
     rollouts: staged deployments and rollbacks (`chaos.sim.rollouts`).
-    disasters: failures that only an operator can repair. Such a run has its own workload (`chaos.sim.disasters`).
+    disasters: failures that only an operator can recover from. Such a run has its own workload (`chaos.sim.disasters`).
     privacy: scripts that run twice with different secrets, as the only workload (`chaos.sim.privacy`).
     """
 

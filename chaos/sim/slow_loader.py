@@ -25,8 +25,8 @@ DEPLOYED_MS = 1_500.0
 class SlowLoader(AnalysedLoader):
     """A code loader for one simulated node process, which makes each bundle available only after a random analysis delay.
 
-    runs: whether the process itself is executing. Checkers that inspect its documents load code immediately, as do authors'
-    tests.
+    runs: whether the simulated process is currently executing, as opposed to a checker that inspects its documents. Loading is
+    delayed only while this is true, and never in a document author's chaos test.
     """
 
     def __init__(self, loader: BundleLoader, node: SimulatedNode) -> None:

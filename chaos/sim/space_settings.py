@@ -32,7 +32,10 @@ SPACE, KEY = "counter", "limited"
 
 
 class SpaceSettings(Observer):
-    """A simulated space owner that changes limits during faults and checks their enforcement, in runs with random documents."""
+    """A simulated space owner that changes the space's limits during faults, and checks that they are enforced.
+
+    It is active in runs that have randomly generated documents.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -44,10 +44,10 @@ class ArchivePlan:
     config: the nodes' archive settings.
     request_ms: the average latency of a request.
     troubled: the share of requests that fail.
-    away_ms: the store's outages, as (from, until) within the safety phase.
+    away_ms: the store's outages, as (from, until) within the phase in which faults are injected.
     restored: whether a new cluster is restored from the archive at the end.
-    outlived: whether one machine is recovered from quorum loss before the restore.
-    late: whether that machine was down since the faults ended.
+    outlived: whether, before that restore, the cluster is recovered from quorum loss on one surviving machine.
+    late: whether the surviving machine has been down since the faults ended.
     """
 
     config: ArchiveConfig

@@ -56,7 +56,7 @@ class Work:
 
     kind: the kind of operation, including WATCH, UNWATCH and PRESENT.
     unary: whether it is a call with an idempotency key, outside the client's session.
-    keyless: whether it is a unary call without a key, which is attempted only once.
+    keyless: whether it is a unary call without an idempotency key, which is attempted only once.
     """
 
     at_ms: float
@@ -84,7 +84,7 @@ class Work:
 class Workload:
     """A generator of random client operations, and the base class of the specialized workloads.
 
-    Every number that is appended to a ledger is unique, so that duplicates are detectable.
+    Every number that is appended to a `ledger` document is unique, so that duplicates are detectable.
     """
 
     source: random.Random
@@ -274,7 +274,7 @@ class ClockWork(Workload):
 
 @dataclass(slots=True)
 class MirrorWork(Workload):
-    """A workload generator for documents that link to each other, and to one that does not exist."""
+    """A workload generator for documents that link to each other, and to a document that does not exist."""
 
     def draw_mirrors(self) -> tuple[Work, ...]:
         """Change links continually and delete some documents. Some seeds also have a cycle that never converges."""
@@ -627,7 +627,7 @@ class LobbyWork(Workload):
 
 @dataclass(slots=True)
 class RemadeWork(Workload):
-    """A workload generator for ledgers that are deleted and recreated while new code is being distributed.
+    """A workload generator for `ledger` documents that are deleted and recreated while new code is being distributed.
 
     Messages in flight are then validated against the old ledger's code, but run on the new ledger's code.
     """
@@ -660,7 +660,10 @@ class RemadeWork(Workload):
 
 @dataclass(slots=True)
 class IdleWork(Workload):
-    """A workload generator for ledgers that stay idle until new code is deployed, and are then first read or watched."""
+    """A workload generator for `ledger` documents that stay idle until new code is deployed.
+
+    The first access to each document after the deployment is a read or a watch.
+    """
 
     def draw_idle(self, upgrades_ms: tuple[float, ...]) -> tuple[Work, ...]:
         """A few such ledgers for each deployment."""

@@ -29,7 +29,7 @@ ANSWERED, DECLINED = "ask.answer", "ask.refuse"
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """The record of one message that an actor sent in a chaos run, and of its outcome.
+    """The record of one message that an actor (a simulated user) sent in a chaos run, and of its outcome.
 
     channel: the message's name. For an HTTP request, it is the method and route, such as "DELETE /notes/{at}". For an answer to
     an ask, it is "ask.answer".

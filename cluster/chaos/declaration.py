@@ -39,11 +39,11 @@ class Chaos(Generic[DocumentT]):
     document.
     key: the document's key, if it matters.
     create: the arguments of the document's constructor.
-    lasts: how much time passes for the document, so that its alarms fire.
+    lasts: how much simulated time passes during a run. Make it long enough for the document's alarms to fire.
     later: versions of the document class that are deployed during the run, in this order.
     workers: the `@worker` functions that answer the document's asks.
-    beside: document classes from other projects or languages. Each is deployed to its own space, replacing the class that the
-    tested code declares for that space.
+    beside: document classes from other projects or languages. Each is deployed to its own space, and replaces any class that
+    the tested code declares for that space.
     """
 
     actors: Sequence[str] = ("ann@test", "bob@test", "cleo@test")
@@ -85,7 +85,7 @@ class _Mark:
 class Rule:
     """An action that an actor can take in a chaos test, as declared with `@rule`.
 
-    weight: the relative probability that it is tried first.
+    weight: the relative probability that an actor tries this rule before the others.
     """
 
     name: str
@@ -108,7 +108,9 @@ class Worker:
 
 @dataclass(frozen=True, slots=True)
 class Declaration:
-    """The parsed declaration of a chaos test class, in source order. Its checks take the test instance as their first argument.
+    """The parsed declaration of a chaos test class, with its rules and checks in source order.
+
+    The checks are unbound functions that take the test instance as their first argument.
 
     functions: the `@worker` functions that answer the document's asks.
     workers: the mock workers declared with `@answers`.

@@ -28,7 +28,7 @@ STOP_TIMEOUT_S: Final = 10.0
 class Supervisor:
     """The development server's handle on the parent process that supervises it.
 
-    stack_file: the file descriptor to which the guard writes a stack trace.
+    stack_file: the file descriptor to which the watchdog for runaway document code writes a stack trace.
     port: the port to listen on.
     """
 

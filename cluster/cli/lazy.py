@@ -25,7 +25,7 @@ PACKAGE: Final = "cluster.cli"
 
 
 class Listed(NamedTuple):
-    """The declaration of a CLI command that lets the help list it without importing its module.
+    """The declaration of a CLI command, which lets `--help` list the command without importing the command's module.
 
     summary: the first paragraph of the command's help.
     """

@@ -114,7 +114,8 @@ class _Source(NamedTuple):
     """The source files of a compiled document, and the command that builds them.
 
     saved: the modification time of each file in nanoseconds, including sibling and nested files that the source may include.
-    product: the build output, if building is slow or needs a compiler that may not be installed.
+    product: the path of the build output. It is set only if building is slow or needs a compiler that may not be installed, so
+    that an up-to-date output can be reused.
     """
 
     name: str

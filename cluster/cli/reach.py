@@ -49,11 +49,11 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 class Cluster(Target):
-    """A command's handle on the cluster that its options select.
+    """A CLI command's handle on the cluster that the command-line options select.
 
-    The cluster is resolved lazily on each use, so errors in other arguments are reported first. Every member raises
-    CommandFailed if no cluster is specified. Calls raise Unreachable or the cluster's own error. The `who` parameter is the
-    principal, or empty for the default.
+    The cluster is resolved lazily on each use, so errors in the command's other arguments are reported first. Every member
+    raises CommandFailed if no cluster is specified. Calls raise Unreachable or the cluster's own error. The `who` parameter of
+    a method is the principal to act as, or empty for the default principal.
     """
 
     @property

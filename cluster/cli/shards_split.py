@@ -33,7 +33,7 @@ POLL_S: Final = 0.1
 class Watched:
     """The progress of a shard split, as observed by `moot shards split`.
 
-    changed: whether this command created the plan.
+    changed: whether this command started the split, rather than finding it already planned.
     divided_ms: the time until the shard map contained both shards.
     """
 

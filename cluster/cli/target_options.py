@@ -91,7 +91,10 @@ _OPTIONS: Final = (
 
 
 class _Chosen:
-    """The cluster options that precede the running command. They are global because a process runs one command at a time."""
+    """The options that select a cluster and precede the command's name on the command line.
+
+    They are global because a process runs one command at a time.
+    """
 
     target = Target()
 

@@ -23,7 +23,7 @@ AGAIN_S: Final = 1.0
 
 
 class Supervisor:
-    """A supervisor that forks worker processes, replaces killed ones, and restarts all of them when a file changes.
+    """A supervisor that forks worker processes, replaces any that are killed, and restarts all of them when a file changes.
 
     work: the function that each process runs. It takes the zero-based process number and returns the exit code.
     watched: the path to watch for changes, if any.

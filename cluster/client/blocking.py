@@ -153,7 +153,10 @@ def background() -> Background:
 
 
 class Opened:
-    """The owner of an open client, which closes it once neither the client nor any object derived from it is referenced."""
+    """The owner of an open client.
+
+    It closes the client once the application references neither the client nor any object derived from the client.
+    """
 
     def __init__(self, background: Background, opening: AbstractAsyncContextManager[Any], client: object) -> None:
         self.background = background

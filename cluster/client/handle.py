@@ -41,7 +41,7 @@ ArgumentsT = TypeVar("ArgumentsT", bound=Mapping[str, object])
 class ClientOutdated(ClusterError):
     """The document's schema no longer matches this generated client; regenerate the client.
 
-    applied: YES if the operation was executed and only its result could not be converted.
+    applied: YES if the operation was executed, but its result could not be converted to the generated type.
     """
 
     def __init__(self, space: str, misfit: str, applied: Applied = Applied.NO) -> None:

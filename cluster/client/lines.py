@@ -30,9 +30,10 @@ SessionCall = StreamCall | UserCall
 class Line:
     """A pooled HTTP/2 connection to a gateway, which connects when its first stream starts.
 
-    streams: the number of long-lived streams and multiplexed users.
+    streams: the number of long-lived streams on the connection, plus the number of users that are multiplexed on shared
+    streams.
     serves: whether a session has been opened on the connection.
-    failed: whether the connection is closed to new streams.
+    failed: whether the connection has failed, and therefore accepts no new streams.
     """
 
     __slots__ = ("_answered", "_is_asked", "_shared", "_takes_users", "address", "channel", "failed", "serves", "streams")
@@ -86,7 +87,7 @@ class Line:
 class Lines:
     """A client's pool of HTTP/2 connections to gateways.
 
-    credentials: provide the TLS configuration for new connections.
+    credentials: the source of the TLS configuration for new connections.
     """
 
     def __init__(self, credentials: Credentials) -> None:

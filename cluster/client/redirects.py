@@ -21,7 +21,8 @@ CONNECT_TIMEOUT_S = 1.0
 class Redirects:
     """The handler of gateway redirects for one session, which probes the suggested gateways before switching.
 
-    leave: ends the stream to a gateway, if there is one. The session then reconnects to the next address.
+    leave: called with a gateway's address to end the session's stream to that gateway, if there is one. The session then
+    reconnects to the next address.
     """
 
     def __init__(self, gateways: Gateways, leave: Callable[[str], None]) -> None:

@@ -21,7 +21,7 @@ class Renewal:
     """A background refresher for the token of one user's open streams.
 
     send: sends a new token on the session's stream.
-    further: callbacks that send it on the user's other streams.
+    further: callbacks that send the new token on the user's other streams.
     """
 
     def __init__(self, credentials: Credentials, send: Callable[[str], None]) -> None:

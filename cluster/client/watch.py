@@ -54,8 +54,8 @@ class Change:
 class Arrivals:
     """The buffer of deltas and errors that a watch has received but not yet consumed.
 
-    The connection references this buffer rather than the watch, so an abandoned watch can be garbage-collected, while a task
-    that is waiting for the next change stays alive.
+    The connection references this buffer rather than the watch. An abandoned watch can therefore be garbage-collected. A task
+    that is waiting for the next change is not collected, because the buffer keeps it alive.
     """
 
     __slots__ = ("closed", "deltas", "failure", "news", "refusals")

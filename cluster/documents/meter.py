@@ -82,7 +82,9 @@ class Stored(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Series:
-    """A group of runs that share one time limit of the node's guard, such as the runs of a policy for every row of a table.
+    """A group of executions of author code that share one time limit, such as the runs of a policy for every row of a table.
+
+    The node's guard (a watchdog) enforces the limit.
 
     steps: the steps used by the completed runs.
     cpu_ms: their CPU time, as sampled by the guard.
@@ -94,25 +96,27 @@ class Series:
 
 @dataclass(slots=True, eq=False, repr=False)
 class Meter:
-    """The execution counters and per-run state of the current command or read.
+    """The execution counters and temporary state of the current command or read.
 
     steps_left, calls_left: the remaining budget. A negative value means that it is exhausted.
-    semantics: the runtime version of the running code (see `SEMANTICS`).
+    semantics: the bundle format of the running code (see `SEMANTICS`).
     limit: the name of the limit that was reached, or empty.
-    refusal: before version 2, the first refusal raised. It takes effect even if the handler catches it.
-    fault: the first fault seen. It halts apply even if the handler catches it.
+    refusal: in bundle format 1, the first refusal raised. It takes effect even if the handler catches it.
+    fault: the first nondeterministic error (`Fault`) seen. The replica stops applying its log even if the handler catches the
+    error.
     printed: the lines that the command printed.
     on_print: during development, a callback for each printed line, including lines printed by views.
     stored: the author's lists and dicts that were copied into the state or a record, by object ID.
     sends: whether values are being copied in order to be sent. Author code may then modify and reuse the originals.
-    kept: the caches of `cached_property` and `functools.cache`, keyed by the ID of the object or function and by the name or
-    arguments. Each entry references that object so that its ID is not reused.
+    kept: the caches of `cached_property` and `functools.cache`, keyed by the object's ID and the property's name, or by the
+    function's ID and its arguments. Each entry references the object or function, so that the ID is not reused.
     loads: whether the modules of a bundle are being loaded.
     uploads: whether the values being decoded may refer to uploaded files (`cluster.documents.state.blob`).
     emitted: the events that the command emitted (see handlers/events.py).
     decimals_fixed: whether the fixed decimal context is already active (see `FixedDecimals`).
-    run: a sequence number of commands and reads, by which the guard distinguishes one long run from many short ones.
-    series: the series that the running code belongs to, if any.
+    run: a sequence number of commands and reads, by which the node's guard (a watchdog) distinguishes one long run from many
+    short ones.
+    series: the group of executions with a shared time limit (`Series`) that the running code belongs to, if any.
     patience: a multiplier for the guard's limits on the next run. 0 disables the guard.
     """
 
@@ -219,7 +223,7 @@ let_principals_equal_text(lambda: METER.semantics >= 2)
 
 
 class FixedDecimals:
-    """A context manager that keeps the fixed decimal context active for a batch of commands.
+    """A context manager that keeps the runtime's deterministic `decimal` context active for a batch of commands.
 
     Switching the context for each command would cost more than some handlers do.
     """

@@ -27,12 +27,12 @@ Result = TypeVar("Result")
 
 
 class ReadAborted(Exception):
-    """Raised when a read is interrupted or is rejected by the quarantine.
+    """Raised when a read is interrupted, or is rejected because it was interrupted recently (see `Quarantine`).
 
     The read produces no value. Unlike an error in author code, this result is not a function of the state, so it must not be
     cached.
 
-    limit: `steps`, or a limit of `Runaway`.
+    limit: the limit that was exceeded: `steps`, or one of the values of `Runaway.limit`.
     told: the author's source line and the cause, for operators.
     """
 
@@ -43,7 +43,7 @@ class ReadAborted(Exception):
 
 
 class Host(Protocol):
-    """The node services that the quarantine depends on: a clock, crash tracking and reporting."""
+    """The node services that `Quarantine` depends on: a clock, crash tracking and reporting."""
 
     def now_ms(self) -> float:
         """Return the monotonic time in milliseconds."""
@@ -63,7 +63,7 @@ class Host(Protocol):
 
 
 class _Pause(NamedTuple):
-    """The quarantine period of one read, and the error that caused it."""
+    """The period for which `Quarantine` rejects one read, and the error that caused the rejection."""
 
     until_ms: float
     length_ms: float
@@ -74,7 +74,7 @@ class _Pause(NamedTuple):
 class Quarantine:
     """The set of reads that this process temporarily rejects because they exceeded a time or memory limit.
 
-    Until a host is attached, it has no clock and rejects nothing.
+    Until a `Host` is attached, the quarantine has no clock and rejects nothing.
     """
 
     __slots__ = ("_host", "_pauses")

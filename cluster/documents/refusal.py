@@ -33,7 +33,8 @@ class RefusedEdit(Refusal, StaleEdit):
 
     It is also a `Refusal`, for compatibility with release 0.2.
 
-    index: 0 if the text was too long for the response to a unary gRPC call.
+    index: the document index of the current text, as in `StaleEdit`. It is 0 if the text was too long to include in the
+    response to a unary gRPC call.
     """
 
     reason = HandlerRefused.reason

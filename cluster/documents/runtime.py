@@ -93,7 +93,10 @@ PAGE_CHANNEL = "-page"
 
 
 class Code(enum.IntEnum):
-    """The status code of a command's outcome. The values must not change: they are in digest chains and stored answers."""
+    """The status code of a command's outcome.
+
+    The values must not change, because they are hashed into each document's digest chain and stored with command results.
+    """
 
     OK = 0
     REFUSED = 1
@@ -176,7 +179,10 @@ class Invocation(Struct, gc=False):
 
 
 class Audience(Protocol):
-    """The viewers that may receive an event: those that pass the gate and the event's policy right after its command."""
+    """The viewers that may receive an event.
+
+    A viewer must pass the gate and the event's policy, both evaluated right after the command that emitted the event.
+    """
 
     def ask(self, who: Principal) -> tuple[bool, int]:
         """Return whether a viewer passes the gate and the policy in the current state, and the steps used."""
@@ -191,9 +197,9 @@ class Emission(Struct, frozen=True):
     """An event that a command emitted to the document's current viewers. It is not stored.
 
     body: canonical JSON.
-    admits: returns whether a viewer receives the event, or None if all viewers do. It runs a policy of the emitting instance on
-    the state at the time of the call.
-    audience: None if there is neither a gate nor a policy.
+    admits: a function that returns whether a viewer receives the event, or None if all viewers do. It runs a policy of the
+    emitting document on the state that the document has when `admits` is called.
+    audience: the viewers that may receive the event; None if there is neither a gate nor a policy.
     """
 
     name: str
@@ -216,7 +222,8 @@ def refusal_of(body: dict[str, Any]) -> HandlerRefused:
 class Outcome(Struct, gc=False):
     """The result of executing a command: its status, answer, writes and events.
 
-    answer: canonical JSON, depending on `code`. It also has "kept" if a flow saved the input in order to resume with it later.
+    answer: canonical JSON. It has the member "kept" if a flow saved the command's input in order to resume with it later. The
+    rest depends on `code`:
         OK        the handler's return value
         REFUSED   {"name", "message", "arguments"}, and optionally "names" (see `refusal_of`)
         FAILED    {"error_id"}
@@ -308,7 +315,7 @@ class Item(Struct, frozen=True, array_like=True, gc=False):
     until_ms: the time at which the item is cancelled automatically, or 0 for never.
     creates: whether to create the target if it never existed.
     hops: see `Exports.hops`.
-    cut: whether the item is known to predate a truncation of the sender's history.
+    cut: whether the item is known to have been sent before the sender's history was truncated.
     defaults: the field defaults of the sender's records (see handlers/outbox.py).
     """
 
@@ -391,7 +398,7 @@ class Merged(Protocol):
 
 
 class Followed(Merged, Protocol):
-    """The result of a live query, which is rebuilt whenever one of its partial results changes."""
+    """The result of a live query. It is rebuilt whenever the partial result of one shard changes."""
 
     def read(self, part: bytes) -> Any:
         """Decode a partial result into a form that can be passed to `add` any number of times."""
@@ -410,8 +417,8 @@ class Total(Followed, Protocol):
     """The value of an aggregate over a set of documents.
 
     Its result has three keys. `documents` is the number of documents included. `left_out` is the number omitted because they
-    run other code or their export failed. `value` holds the measures by name. Documents that export None count toward neither
-    number.
+    run a different code version or their export failed. `value` holds the measures by name. Documents that export None count
+    toward neither number.
     """
 
     @property
@@ -496,7 +503,7 @@ class Aggregated(Protocol):
 class Pending(Protocol):
     """The pending alarms and asks of one document.
 
-    serial: a number that is unique within this process. It changes when the state is replaced.
+    serial: a number that identifies this object within the process. It changes when the document's state is replaced.
     """
 
     serial: int
@@ -648,8 +655,8 @@ class Instance(Protocol):
     """An in-memory document: the state machine that executes commands and serves views.
 
     Each optional feature is a property that returns an object, or None if the document does not have the feature. These
-    properties are cheap to read, and all except `outbox` are constant. By default, a subclass has no optional features and
-    `expect` rejects every command.
+    properties are cheap to read, and all except `outbox` are constant. By default, a subclass has no optional features and its
+    method `expect` rejects every command.
     """
 
     @property

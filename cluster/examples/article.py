@@ -1,13 +1,14 @@
-"""An article that counts how often it was seen and liked.
+"""An article that counts its page views and likes.
 
-Whoever comes adds one, and no handler runs for that. So a hundred thousand may come in a second.
+Both counters are tallies, which clients increment without running a handler. Increments are coalesced before they are logged,
+so one article can count a hundred thousand page views per second.
 """
 
 from moot import Document, Principal, Tally, anyone, field, read
 
 
 class Article(Document, on_missing="create"):
-    """It begins when it is seen for the first time."""
+    """The counters of one article. The document is created on first access."""
 
     gate = anyone
 

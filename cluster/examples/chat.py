@@ -1,4 +1,4 @@
-"""A chat room: anybody may knock and see its title, members alone see who is there and what was said."""
+"""A chat room. Any user may open it and see its title, but only members see the member list and the messages."""
 
 from datetime import datetime
 
@@ -68,5 +68,5 @@ class Room(Document, version=1):
 
     @read.view
     def people(self) -> int:
-        """How many members there are: everybody may know."""
+        """The number of members, which is visible to all users."""
         return len(self.members)

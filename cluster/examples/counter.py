@@ -1,4 +1,4 @@
-"""The smallest document: a number that everybody may raise, and a word that everybody may set."""
+"""A minimal document: a counter that any user may increment, and a string that any user may set."""
 
 from moot import Command, Document, anyone, field, on
 

@@ -1,10 +1,13 @@
-"""A text that many people edit at once: their edits are carried over what others wrote meanwhile."""
+"""A collaboratively edited text. The document rebases each edit over the concurrent edits of other users."""
 
 from moot import Command, Document, Record, Text, anyone, field, on
 
 
 class Splice(Record):
-    """Delete `delete` characters at `at`, then insert `insert` there. Offsets are Unicode code points."""
+    """A text edit that deletes `delete` characters at offset `at`, and then inserts `insert` there.
+
+    Offsets and lengths count Unicode code points.
+    """
 
     at: int
     delete: int = 0
@@ -12,7 +15,7 @@ class Splice(Record):
 
 
 class SharedText(Document, version=1):
-    """A text. It starts empty or with the content that its creator gives."""
+    """A shared text. It starts with the content that its creator provides, or empty by default."""
 
     gate = anyone
 
@@ -24,10 +27,10 @@ class SharedText(Document, version=1):
 
     @on.message
     def edit(self, ctx: Command, patches: list[Splice], base: int | None = None) -> int:
-        """Apply splices, each an edit of what the one before it left, and answer the length of the text.
+        """Apply splices in order, each to the result of the previous one, and return the new length of the text.
 
-        base: the index of the state that the first one is an edit of, if it is not the present one: all are carried over what
-        others wrote since. StaleEdit answers one that is too old.
+        base: the document index of the text that the client edited, or None for the current text. The splices are rebased over
+        all edits made after that index. If the index is too old for that, the message is refused with StaleEdit.
         """
         if base is None:
             for patch in patches:

@@ -28,7 +28,7 @@ _ANSWER_BYTES: Final = {
 
 
 class _Ration(NamedTuple):
-    """One throttled operation, wrapped in a session frame of its own.
+    """One operation of an anonymous session that is being throttled, wrapped in a session frame of its own.
 
     answer_bytes: the size to reserve for its response until the response is ready.
     """
@@ -41,7 +41,7 @@ class _Ration(NamedTuple):
 class AnonymousSessionThrottle:
     """A backpressure queue for one anonymous session.
 
-    It releases operations in order as memory for their responses frees up.
+    It holds the session's operations back, and releases them in order as memory for their responses becomes available.
     """
 
     def __init__(self, session: Session, backlog: Backlog) -> None:

@@ -147,7 +147,9 @@ _ADDRESSES: Final[dict[str, str]] = {}
 
 
 class Budget:
-    """A per-second rate limit on audit lines. The first line of a later second reports how many were suppressed.
+    """A per-second rate limit on audit log lines.
+
+    After lines were suppressed, the first line that is logged in a later second reports how many.
 
     most: the number of lines allowed per second.
     what: the kind of line, as named in that report.

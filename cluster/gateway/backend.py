@@ -20,7 +20,7 @@ Follow = Callable[[Mapping[int, str]], None]
 
 
 class Stream(Protocol):
-    """The channel through which the gateway submits one client connection's operations and watches to the node."""
+    """The interface through which the gateway submits one client connection's operations and watches to the node."""
 
     @property
     def follow(self) -> Follow | None:

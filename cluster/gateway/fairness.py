@@ -42,7 +42,8 @@ class _Use:
     """One principal's current usage of a gateway.
 
     streams: the number of open streams.
-    operations_until, bytes_until: the virtual times of the two rate limiters, which advance with each accepted batch.
+    operations_until, bytes_until: the state of the rate limiters for operations and for bytes. Each is a virtual time that
+    advances with every accepted batch.
     """
 
     __slots__ = ("bytes_until", "operations_until", "streams")

@@ -62,11 +62,13 @@ class Rules:
 class Site:
     """The host names and origins that an HTTP server accepts.
 
-    Host may name any port, because a load balancer, tunnel or container may be in between.
+    The Host header may name any port, because a load balancer, tunnel or container may be in between.
 
-    Origin must match Host, or be this server at its own port; a page from another local server is cross-site. A local proxy may
-    add TLS. If the server has TLS itself, Origin only has to be one of `names`, because a proxy may send the node's name as
-    Host while Origin names the proxy.
+    The rule for the Origin header depends on whether the server has TLS:
+    - Without TLS, Origin must match Host, or name this server at its own port. A page from another local server is therefore
+      cross-site. The origin may use HTTPS, because a local proxy may add TLS.
+    - With TLS, Origin only has to be one of `names`, because a proxy may send the node's name as Host while Origin names the
+      proxy.
 
     port: the server's port.
     names: with TLS, the host names and IP addresses by which clients reach the server. None means loopback without TLS.
@@ -170,8 +172,9 @@ class Guard:
 
     site: the accepted hosts and origins.
     allows: returns additional Content Security Policy directives for a page, given its path.
-    has_account: authenticates the headers before the body is read, and raises if the credentials are invalid. Callers without
-        an account are counted separately, and get only a small quota of `unfinished`.
+    has_account: authenticates the headers before the body is read, and raises if the credentials are invalid. It returns False
+    for unauthenticated and anonymous callers. Their requests are counted separately, and get only a small share of
+    `unfinished`, the budget for incomplete requests.
     """
 
     def __init__(

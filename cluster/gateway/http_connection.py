@@ -26,7 +26,8 @@ JOINED_BYTES_MAX: Final = 64 * 1024
 
 
 class DirectConnection(H11Protocol):
-    """An extension of uvicorn's HTTP/1.1 protocol that serves common requests through a fast path, without a task.
+    """An extension of uvicorn's HTTP/1.1 protocol that serves common requests through a fast path, without creating an asyncio
+    task.
 
     direct: the fast-path handler, which is tried before the application.
     """

@@ -27,7 +27,7 @@ _METHODS: Final = frozenset((*READ_METHODS, *WRITE_METHODS))
 
 
 class DirectAnswers:
-    """The fast-path handler that serves complete HTTP requests to documents without a task.
+    """The fast-path handler that serves complete HTTP requests to documents without creating an asyncio task.
 
     guard, edge: the parts of the ASGI application whose checks and request logic it reuses.
     calls: the operation runner that `edge` uses.

@@ -57,7 +57,7 @@ class HttpFiles:
     """The HTTP handlers that upload and download large files in chunks.
 
     calls: runs single operations.
-    unfinished: the budget for incomplete requests, which has a separate quota for callers without an account.
+    unfinished: the budget for incomplete requests, which has a separate quota for unauthenticated and anonymous callers.
     """
 
     def __init__(self, calls: Calls, unfinished: Unfinished) -> None:

@@ -66,8 +66,8 @@ class Connection(DirectConnection):
 
     live: takes over connections that upgrade to WebSockets. If it is None, uvicorn handles upgrades.
     connections_max: the connection limit (see `CONNECTIONS_MAX`).
-    crowded: serves the requests of excess connections. If it is set, none of them is closed, because the listener that accepted
-        them has its own limit.
+    crowded: the application that serves connections above that limit. If it is set, no such connection is closed, because the
+    listener that accepted them enforces its own limit.
     """
 
     def __init__(
@@ -368,7 +368,7 @@ class HttpServer(_OwnPort):
 class HttpGateway(_OwnPort):
     """A server for documents on a separate HTTP port. It counts its operation limits separately from the gRPC port.
 
-    Other nodes do not know this port, so its pages cannot fail over to them.
+    Other nodes do not know this port, so web pages that are served from it cannot fail over to other nodes.
 
     clock_ms, dependencies, origins: as for `Gateway`.
     """

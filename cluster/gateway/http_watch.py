@@ -72,7 +72,7 @@ def asks_to_follow(scope: Scope) -> bool:
 class Watches:
     """The handler for Server-Sent Events, which tracks one server's open event streams.
 
-    unfinished: the budget that limits the streams of callers without an account.
+    unfinished: the budget that limits the streams of unauthenticated and anonymous callers.
     """
 
     def __init__(self, backend: Backend, limits: Limits, unfinished: Unfinished | None = None) -> None:

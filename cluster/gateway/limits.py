@@ -29,21 +29,22 @@ NUMBER_MAX = 2**53 - 1
 class Limits:
     """The resource limits and timeouts of a gateway.
 
-    frame_bytes_max: one received message, enforced by gRPC before decoding. The largest bundle fits into it.
+    frame_bytes_max: the size of one received gRPC message, enforced before decoding. The largest allowed bundle fits into this
+    size.
     operations_max: the operations in one session frame.
     open_operations_max: the operations of one session whose replies have not been written yet.
     watches_max: the watches of one session.
-    payload_bytes_max: one payload.
+    payload_bytes_max: the size of one payload.
     watch_credit_bytes, watch_credit_bytes_max: the default and the maximum flow-control credit of a watch.
     response_frame_bytes: the target size of a response frame. A single event may exceed it.
     outgoing_bytes_pause: above this much queued output, the gateway stops reading a session's frames.
     outgoing_bytes_max: above this much queued output, a session is ended if its client reads slowly (`session.TAKEN_PART`).
-        Above `BURST_BYTES_MAX` it is always ended.
+        Above `BURST_BYTES_MAX`, the session is ended regardless of how fast its client reads.
     write_timeout_ms: a session is ended if its client reads no part of a frame for this long.
     open_timeout_ms: a session must open within this time of its first byte.
     unary_timeout_ms: the timeout of a unary call that has no deadline.
-    users_max: the users of one shared stream.
-    calls_max: the concurrent RPCs of the whole gateway, and also the total users of shared streams.
+    users_max: the users whose sessions share one gRPC stream.
+    calls_max: the concurrent RPCs of the whole gateway. The same number limits the users of all shared streams together.
     unary_open_max: the unary operations that await a reply from the backend.
     connections_max: the client connections across all protocols. Further ones get an error.
     sockets_max: the WebSockets of the whole gateway.

@@ -52,7 +52,9 @@ def discreet(backend: Backend, identity: Identity) -> Backend:
 
 
 class RedactingBackend:
-    """A `Backend` wrapper that hides from unauthorized callers whether a document exists, and audits denials."""
+    """A `Backend` wrapper that hides from unauthorized callers whether a document exists, and writes denied requests to the
+    audit log.
+    """
 
     def __init__(self, backend: Backend, identity: TokenIdentity) -> None:
         self._backend = backend

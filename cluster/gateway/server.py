@@ -59,17 +59,20 @@ class Client(Protocol):
 class Gateway:
     """The server that exposes a backend to clients over gRPC, WebSockets and HTTP. It can be started only once.
 
-    host: the address to listen on. Beyond loopback, `identity` must authenticate, because the insecure header is rejected.
+    host: the address to listen on. If it is not a loopback address, `identity` must verify credentials, because a principal
+    that is merely claimed in a header is accepted only from loopback.
     port: the port to listen on. 0 selects a free port.
     also: additional local addresses, for a gateway without TLS. An address that is in use is skipped.
     clock_ms: a non-decreasing Unix clock in milliseconds, for the timestamps in session IDs.
     grpc_server: ignored. It is accepted for compatibility with 0.2.0.
     tls: the TLS context (see `cluster.security.tls.gateway_context`).
-    names: with TLS, the host names and IP addresses by which clients reach the gateway. HTTP requests for others are rejected.
+    names: with TLS, the host names and IP addresses by which clients reach the gateway. HTTP requests for other hosts are
+    rejected.
     access: returns the newest access configuration that the node has.
     dependencies: returns the cluster information that each new session receives.
     origins: other origins whose pages may connect.
-    metrics: builds the application that serves metrics to the observers of a secure cluster, if any.
+    metrics: builds the application that serves metrics to principals with the observer role in a secure cluster. It is
+    optional.
     """
 
     def __init__(

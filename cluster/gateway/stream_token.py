@@ -37,7 +37,7 @@ def proven(identity: Identity, peer: str, metadata: Metadata, lost: Lost) -> tup
 
 
 class StreamToken:
-    """The token of one open stream, which ends the stream when it expires or is revoked.
+    """The token of one open stream. The stream is ended when the token expires or is revoked.
 
     The constructor authenticates the caller, and propagates errors from `TokenIdentity.authenticate`.
 

@@ -49,7 +49,7 @@ class TokenIdentity:
     """The `Identity` of a secure cluster, which authenticates callers by `authorization: Bearer TOKEN`.
 
     access: returns the newest access configuration that this node has.
-    signer: signs the tokens that are issued to pages.
+    signer: signs the tokens that are issued to web pages.
     removed: returns the names of the authorities that an operator has removed.
     """
 

@@ -42,7 +42,7 @@ _WRITES: Final = COMMAND_KINDS | {Kind.ADD}
 
 
 class _Started(NamedTuple):
-    """A fast-path attempt of a unary operation, which runs without a task.
+    """A fast-path attempt of a unary operation, which runs without an asyncio task.
 
     deadline: when it times out, by the event loop's clock.
     """

@@ -14,7 +14,10 @@ PLACES: Final = 256
 
 
 class UnauthenticatedStreamLimiter:
-    """A gateway's limit on streams that need no credentials. At the limit, it ends the oldest, whose client may retry."""
+    """A gateway's limit on the number of streams that need no credentials.
+
+    At the limit, it ends the oldest such stream. That stream's client may retry.
+    """
 
     def __init__(self, places: int = PLACES) -> None:
         self._places = places

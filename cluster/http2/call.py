@@ -75,9 +75,9 @@ Method = Single | Conversation
 class Route:
     """The parsed headers of a gRPC call: its method, metadata and options. Calls with identical headers share one instance.
 
-    has_account: whether the headers authenticate the caller.
-    is_lined: whether the call must wait in the admission queue, because it has a token but no account. Calls without any token
-        are exempt, because their responses are small.
+    has_account: whether the headers authenticate the caller as a principal that is not anonymous.
+    is_lined: whether the call must wait in the admission queue for unauthenticated requests. This is the case if it has a token
+    but `has_account` is false. Calls without any token are exempt, because their responses are small.
     """
 
     __slots__ = ("has_account", "is_lined", "metadata", "method", "timeout_s", "window_bits")

@@ -24,7 +24,7 @@ class Http2Limits:
     unsent_bytes_max: data that is blocked by flow control or the socket. Above it, the connection is closed.
     stall_ms: a connection with queued data is closed if the peer reads nothing for this long.
     handshake_ms: the time from the first byte until the peer's first SETTINGS frame.
-    silence_ms: at the server's connection limit, a connection that has sent nothing for this long is evicted for a new one.
+    silence_ms: at the server's connection limit, a connection that has sent nothing for this long is closed to admit a new one.
 
     Two limits protect against floods, and are counted per `interval_ms`:
     resets_max: streams that the peer opened and reset, or that were refused or malformed.
@@ -32,10 +32,10 @@ class Http2Limits:
         the server has closed, and tiny window updates.
 
     Keepalive is enforced as in gRPC's own servers. A peer earns a strike if it pings twice within `ping_interval_min_ms`
-    without having been sent anything in between, and gets GOAWAY with `too_many_pings` above `ping_strikes_max` strikes. The
-    server pings a silent peer after `keepalive_ms`, and closes the connection if nothing arrives within `keepalive_timeout_ms`.
-    Both are short, because a hung viewer stays connected to its documents until they expire. A peer that is still reading
-    earlier output gets more time.
+    without having been sent anything in between, and gets GOAWAY with `too_many_pings` once it has more than `ping_strikes_max`
+    strikes. The server pings a silent peer after `keepalive_ms`, and closes the connection if nothing arrives within
+    `keepalive_timeout_ms`. Both timeouts are short, because documents consider a hung viewer connected until the timeouts
+    expire. A peer that is still reading earlier output gets more time.
     """
 
     streams_max: int = 1024

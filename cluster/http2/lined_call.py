@@ -18,9 +18,11 @@ if TYPE_CHECKING:
 
 
 class LinedCall(Call):
-    """A gRPC call from a client without an account, whose handler runs only after the admission queue (`Line`) admits it.
+    """A gRPC call from an unauthenticated or anonymous client.
 
-    Such a call never uses a direct handler.
+    Its handler runs only after the admission queue (`Line`) admits the call.
+
+    Such a call never takes the fast path.
 
     backlog: the connection's response budget, for streaming handlers.
     """

@@ -174,8 +174,8 @@ def framed(message: bytes) -> bytes:
 class Packed(bytes):
     """A gRPC message that is still compressed.
 
-    A frame of such messages can expand a thousandfold, while all limits count received bytes. Each message is therefore
-    decompressed only when it is read.
+    A frame of compressed messages can expand a thousandfold, but the connection's limits count only the compressed bytes. Each
+    message is therefore decompressed only when it is read.
     """
 
     __slots__ = ()

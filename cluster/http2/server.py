@@ -38,12 +38,12 @@ class Http2Server:
     app: the ASGI application for non-gRPC requests over HTTP/2.
     direct: a fast-path handler that is tried before `app`.
     explain: returns the trailing metadata for a call that the server itself fails.
-    doubt: authenticates request headers. It returns None if the caller has an account, and otherwise the error to send if a
-        message exceeds the size limit for unauthenticated clients.
+    doubt: authenticates request headers. It returns None if the caller is authenticated and not anonymous. Otherwise it returns
+    the error to send if one of the caller's messages exceeds the size limit for unauthenticated clients.
     introducing: the path of a method that authenticates through its messages. Its handler must call `Call.prove`.
     first: the path of a method that is exempt from `calls_max` if it is the only call on its connection.
-    overflow: a server that accepts connections above `connections_max` only to report the overload. Above its own limit,
-        connections are closed. It starts and stops with this server.
+    overflow: a second server, which accepts the connections above `connections_max` only to report the overload to their
+    clients. When it reaches its own limit too, further connections are closed. It starts and stops with this server.
     """
 
     def __init__(

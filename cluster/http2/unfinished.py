@@ -21,7 +21,7 @@ MIB: Final = 1024 * 1024
 
 
 class Shares:
-    """A quota on one resource for unauthenticated clients, enforced per connection, per address and in total."""
+    """A quota on one resource for unauthenticated clients, enforced per connection, per client address and in total."""
 
     def __init__(self, connection_max: int, address_max: int, all_max: int) -> None:
         self._connection_max = connection_max

@@ -75,12 +75,15 @@ class Untaken:
 
 
 class Backlog:
-    """The accounting of unread responses on one unauthenticated connection, which must then write through `transport`.
+    """The accounting of the responses that one unauthenticated client has not read yet.
+
+    The client's connection must write through this object's `transport`, so that its output is counted.
 
     is_paused: whether the socket is currently not writable.
     bytes: the bytes that are reserved or waiting to be read.
     stalled: the number of consecutive checks in which the client made no progress.
-    wakes: callbacks that run on every check, because other connections free capacity without notice.
+    wakes: the callbacks of waiting responses. They run on every periodic check, because this object is not notified when other
+    connections free capacity.
     """
 
     def __init__(self, untaken: Untaken, transport: asyncio.Transport, *, is_paused: bool = False) -> None:

@@ -37,7 +37,7 @@ PROGRAMS: Final = frozenset(("cluster", "cluster.cli.launcher", "moot", "moot.cl
 
 
 class Child(Protocol):
-    """A handle on a child process. Its process ID cannot be reused until `poll` has returned the exit code."""
+    """A handle on a child process. The operating system cannot reuse its process ID until `poll` has returned the exit code."""
 
     pid: int
 

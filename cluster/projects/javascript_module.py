@@ -69,7 +69,10 @@ def main() -> int:
 
 
 class NotJoined(Exception):
-    """A component could not be merged into one core module, typically because a build tool has an incompatible version."""
+    """A WebAssembly component could not be merged into one core module.
+
+    The typical cause is a build tool with an incompatible version.
+    """
 
 
 def parts_of(component: bytes) -> dict[str, bytes]:

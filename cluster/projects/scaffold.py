@@ -34,7 +34,10 @@ class Template(StrEnum):
 
 
 class Language(StrEnum):
-    """The languages in which a new project's handlers can be written. All but the first two use a WebAssembly guest library."""
+    """The languages in which a new project's handlers can be written.
+
+    All except PYTHON and TYPESCRIPT use a WebAssembly guest library.
+    """
 
     PYTHON = "python"
     TYPESCRIPT = "typescript"
@@ -49,8 +52,9 @@ class Guest(NamedTuple):
     """The project files and setup for a language that compiles to WebAssembly.
 
     library: the guest library in cluster/wasm, which is copied next to the source.
-    install: the command that installs the compiler, if a build is required first. Other languages ship with a prebuilt counter
-    module, but a module that embeds an interpreter is too large for that.
+    install: the command that installs the compiler. It is set for languages whose module embeds an interpreter: such a module
+    is too large to ship, so the user must build it first. For other languages it is empty, and the project starts with a
+    prebuilt counter module.
     """
 
     suffix: str

@@ -49,7 +49,7 @@ CLIENTS_GO_ON_S: Final = 30 * 86_400
 
 @dataclass(frozen=True, slots=True)
 class Former:
-    """The public parts of cluster secrets that have been rotated out.
+    """The public parts of cluster secrets that a rotation has replaced.
 
     authority: the old CA certificate (PEM).
     successor: the certificate of the next CA, signed by the old one.
@@ -65,7 +65,7 @@ class Former:
 
 @dataclass(frozen=True, slots=True)
 class Secrets:
-    """The secret keys that all nodes of a secure cluster share. Their holder can act as any user and add nodes.
+    """The secret keys that all nodes of a secure cluster share. Anyone who holds them can act as any user and add nodes.
 
     authority: the CA that signs node and gateway certificates.
     gossip_key: the key that encrypts gossip.

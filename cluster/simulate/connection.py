@@ -42,13 +42,13 @@ Arguments = Mapping[str, Mapping[str, Any]]
 
 
 class Screen:
-    """A visitor's live view of a simulated document, as returned by `Visitor.watch`.
+    """A simulated client's live view of a document, as returned by `Visitor.watch`.
 
     view: the current view.
     position: the document's position in that view.
     patches: the patches received, oldest first, with None for each full view.
     received: the raw bytes of each patch or full view.
-    events: the events that this visitor received while the screen was open.
+    events: the events that this visitor received while the watch was open.
     ended: the error that ended the watch, such as a denial by the gate or the document's deletion. None while it is open.
     """
 

@@ -116,9 +116,9 @@ class Simulation:
     seed: the seed of all randomness.
     number: a sequence number among the simulations in this process.
     errors: the traceback of every failed handler, limited to document code, oldest first.
-    messages: the parameters of each message in any version deployed so far, because a document may still run an earlier
-    version.
-    answering: the workers that answer the document's asks, or None if only the test does.
+    messages: the parameters of each message, by channel. It covers all versions deployed so far, because a document may still
+    run an earlier version.
+    answering: the workers that answer the document's asks, or None if only the test itself answers them.
     """
 
     def __init__(
@@ -440,7 +440,7 @@ class Simulation:
 
 
 class Asked:
-    """An open ask from a simulated document to a visitor, as returned by `Visitor.asks`.
+    """An open ask from a simulated document to a simulated client, as returned by `Visitor.asks`.
 
     id: the ask's stable id.
     request: the request in JSON form.
@@ -463,9 +463,9 @@ class Asked:
 
 
 class NoSuchMessage(UnknownChannel, AttributeError):
-    """Raised for a visitor attribute that is neither a method nor one of the document's messages.
+    """Raised when a test accesses an attribute of a `Visitor` that is neither a method nor one of the document's messages.
 
-    `Visitor.send` raises the node's UnknownChannel instead.
+    For an unknown message, `Visitor.send` raises the node's UnknownChannel instead.
     """
 
 

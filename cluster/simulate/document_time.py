@@ -34,10 +34,10 @@ class _Selector(selectors.DefaultSelector):
 
 
 class DocumentTimeLoop(asyncio.SelectorEventLoop):
-    """An asyncio event loop whose clock is a simulated document's time.
+    """An asyncio event loop that runs on the same simulated clock as a simulated document.
 
     now: returns the simulated time.
-    advance: advances it.
+    advance: advances the simulated time.
     """
 
     def __init__(self, now: Callable[[], datetime], advance: Callable[[timedelta], None]) -> None:

@@ -49,7 +49,7 @@ STEPPED, SENDING, SENT, WRITTEN, SYNCED, APPLYING, APPLIED = Point
 class Sync(NamedTuple):
     """A simulated disk sync in progress. It makes everything durable that was written before it began.
 
-    write: the latest batch, as numbered by the node core.
+    write: the last write batch that the sync covers, as numbered by the node core.
     batches: the same batch, as numbered by the storage engine.
     """
 

@@ -68,7 +68,8 @@ def inside(cls: type) -> str:
 class _Alias(Loader):
     """A loader that makes a module available under a second name.
 
-    It is needed because `from shop import workers` looks up `workers` under the name that `shop` has in its bundle.
+    It is needed for statements such as `from shop import workers`. Python looks up `workers` under the name that the package
+    `shop` has in its bundle, rather than under `shop`.
     """
 
     def __init__(self, module: ModuleType) -> None:

@@ -35,15 +35,16 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
     """One request from a test in another language to the simulator.
 
     of: the number of the simulation.
-    who: the visitor.
+    who: the principal of the simulated client.
     args: the arguments of the message, constructor, views, index query or HTTP request.
-    screen: the number that `watch` returned.
+    screen: the number of a watch, as returned by the action `watch`.
     path: a project or file other than the default one.
     key: the key of a new document.
     force: see Simulation.deploy.
 
-    The action `world` starts a run of a scenario and records what `who` receives. `compare` checks the runs, with the secrets
-    in `value`, and `forget` discards them. See `cluster.simulate.worlds`.
+    The action `world` starts a run of a scenario and records what `who` receives. The action `compare` checks that those runs
+    leaked none of the secrets, which are passed in `value`. The action `forget` discards the runs. See
+    `cluster.simulate.worlds`.
     """
 
     do: str

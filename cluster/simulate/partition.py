@@ -20,8 +20,8 @@ class Partition:
     """A filter that holds back the traffic between partitioned documents in a simulation.
 
     Implements `cluster.core.clients.document_streams.Partition`.
-    offered: the spaces whose code is deployed on first access.
-    wanted: the offered spaces that a document has accessed.
+    offered: the spaces whose code is deployed only when a document first accesses them.
+    wanted: those of the `offered` spaces that a document has accessed.
     """
 
     def __init__(self) -> None:

@@ -45,7 +45,10 @@ class Received:
 
 
 class Recording:
-    """An ordered log of the messages that one viewer received from all nodes started while the recording was active."""
+    """An ordered log of the messages that one viewer received in a test.
+
+    It covers all simulated nodes that were started while this log was active.
+    """
 
     def __init__(self, viewer: str) -> None:
         self.viewer = viewer

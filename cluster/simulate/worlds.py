@@ -28,7 +28,7 @@ class Leak(AssertionError):
 
 
 class Inconclusive(AssertionError):
-    """Raised by `assert_hidden` when a scenario cannot establish whether the secret is hidden."""
+    """Raised by `assert_hidden` when the test's scenario cannot establish whether the secret is hidden."""
 
 
 def assert_hidden(scenario: Callable[[SecretT], object], *, secrets: Sequence[SecretT], viewer: str | Principal) -> None:

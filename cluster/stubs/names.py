@@ -77,7 +77,10 @@ def arguments_of(schema: Schema) -> dict[str, Schema]:
 
 
 class Enums:
-    """A registry of generated enum types, each named after its Enum class or else the first field that uses it."""
+    """A registry of generated enum types.
+
+    Each is named after its Enum class or, if it has none, after the first field that uses it.
+    """
 
     def __init__(self, names: Names) -> None:
         self._names = names

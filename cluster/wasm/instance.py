@@ -85,13 +85,13 @@ bind_global_set: Final = _binder(quick, "global_set", _P)
 
 
 class Instance:
-    """An instance of a WebAssembly core module and its wasmtime store, which is freed with this object.
+    """An instance of a WebAssembly core module, with its own wasmtime store. The store is freed with this object.
 
-    engine, module: the addresses of wasmtime objects that must outlive it.
+    engine, module: the addresses of wasmtime objects that must outlive the instance.
     memory: the guest's linear memory.
     address: the address of that memory in this process, or None before instantiation.
     begun: the fuel that the start function used, if the module was instantiated ahead of its call.
-    pages_max: the maximum number of dirty pages with which it can be reused.
+    pages_max: the maximum number of dirty pages with which the instance can be reused.
     """
 
     __slots__ = (

@@ -31,9 +31,12 @@ _BITS = 2**64
 
 
 class Call:
-    """One call of the document: what it is given, and what it does. It has all members of the request.
+    """One call from the host into the document's code. Each member of the host's request is an attribute.
 
-    state: the fields that the handler reads. now: in Unix milliseconds. Integers beyond 2 ** 53 are strings, here and there.
+    state: the fields that the handler reads.
+    now: the command's time, in Unix milliseconds.
+
+    Integers beyond 2 ** 53 are encoded as strings, both in the request and in the response.
     """
 
     do: str
@@ -121,7 +124,7 @@ def document(run: Callable[[Call], object]) -> Callable[[Call], object]:
     """Marks the function that documents call. It is given the call, and returns the result."""
 
     class WitWorld:
-        """What componentize-py looks for in the module."""
+        """The entry point of the WebAssembly component. componentize-py looks for a class with this name."""
 
         def handle(self, request: str) -> str:
             sys.stdout = sys.stderr = printed = io.StringIO()

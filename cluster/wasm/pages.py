@@ -130,7 +130,8 @@ def pages_are_known() -> bool:
 class _Thread(threading.local):
     """Thread-local state for counting page faults.
 
-    known: a token that is unique to this thread, the buffer for getrusage(2), and the buffer's address.
+    known: a tuple of three values: an object that identifies this thread, the buffer for getrusage(2), and that buffer's
+    address.
     """
 
     def __init__(self) -> None:

@@ -45,7 +45,8 @@ class DevelopmentBackend:
 class DevelopmentStream:
     """A client stream to the development node, which implements `cluster.gateway.backend.Stream`.
 
-    It is bound to the node instance on which it was opened, and becomes inactive when `Start over` replaces that instance.
+    It is bound to the node instance on which it was opened, and becomes inactive when the UI's `Start over` action replaces
+    that instance.
     """
 
     follow: Follow | None = None

@@ -170,7 +170,7 @@ class DevelopmentServer:
 
     told: called when code is deployed or rejected.
     look_at_files: overrides `DevelopmentNode.look_at_files`.
-    printed: receives the output and errors of the project's @worker functions. They run only if this is given.
+    printed: receives the output and errors of the project's @worker functions. Those functions run only if `printed` is given.
     """
 
     def __init__(

@@ -50,7 +50,10 @@ REDELIVERY: Final = Backoff(first=1, most=30)
 
 
 class Verdict(enum.Enum):
-    """The classification of a document's reply to a worker's answer. The module docstring lists the action for each case."""
+    """The classification of a document's reply to a worker's answer, which determines what the worker does next.
+
+    The module docstring lists the action for each case.
+    """
 
     CONSUMED = enum.auto()
     FAILED = enum.auto()

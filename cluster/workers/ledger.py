@@ -16,7 +16,7 @@ class Entry:
     """The state of one ask that a worker process is handling.
 
     users: the reference count.
-    deliveries: the number of results being delivered. While it is nonzero, the function is not run again.
+    deliveries: the number of results being delivered. While this number is nonzero, the worker function is not run again.
     closed: whether this process has closed the ask.
     consumed: the answer with which it closed the ask, if any.
     """

@@ -18,8 +18,8 @@ from cluster.errors import ClusterError
 class RequestType:
     """The type of request that a worker function accepts, taken from the annotation of its first parameter.
 
-    Without an annotation, or with Any, it accepts every request as plain JSON. The constructor raises TypeError for a type that
-    documents cannot send.
+    If the parameter has no annotation or is annotated with Any, the function accepts every request as plain JSON. The
+    constructor raises TypeError for a type that documents cannot send.
     name: the type's name.
     """
 

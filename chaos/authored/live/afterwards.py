@@ -30,9 +30,9 @@ _WHERE: Final = "after the run, while simulating the rest of `lasts` in memory"
 
 
 class Afterwards:
-    """An in-memory continuation of a live run.
+    """An in-memory simulation that continues a live chaos run after the run on the real cluster has ended.
 
-    It resumes the document from its history and opens a new watch for each actor.
+    It rebuilds the document from the document's history, and opens a new watch for each actor.
     """
 
     def __init__(self, stage: Stage, log: Log, seats: Sequence[LiveSeat]) -> None:

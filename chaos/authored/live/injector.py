@@ -17,7 +17,7 @@ from chaos.authored.live.tested import FaultOn, TestedCluster
 
 
 class Injector:
-    """A fault injector that starts and ends each fault of a schedule at its planned time.
+    """A fault injector for a live chaos run, which starts and ends each scheduled fault at its planned time.
 
     faults: all faults injected so far.
     """

@@ -17,7 +17,7 @@ ANSWER_S: Final = 1.0
 
 
 class Leads:
-    """A poller that records leadership changes in the document's shard.
+    """A poller that records leadership changes in the shard of the document under test.
 
     found: every observed change, in order.
     leader: the most recently observed leader.

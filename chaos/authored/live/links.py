@@ -16,7 +16,7 @@ KIB: Final = 1024
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """The condition of one directed link under the active faults.
+    """The condition of one directed network link between two nodes, given the faults that are active on it.
 
     delay_s: the added latency.
     bytes_per_s: the bandwidth limit, or 0 for none.
@@ -67,7 +67,9 @@ def links_of(on: Iterable[tuple[PlannedFault, frozenset[Way]]]) -> dict[Way, Lin
 
 
 class Pace:
-    """A traffic shaper for one directed link. It preserves byte order, and all connections on the link share its bandwidth."""
+    """A traffic shaper for one directed network link. It preserves byte order, and all connections on the link share its
+    bandwidth.
+    """
 
     __slots__ = ("_free_s",)
 

@@ -76,7 +76,10 @@ async def read_opening(reader: asyncio.StreamReader) -> tuple[str, bytes]:
 
 @dataclass(slots=True)
 class _Gate:
-    """The proxy's listeners on one node's advertised ports. `servers` and `datagrams` are unset while the node is down."""
+    """The listeners of the fault-injecting proxy on one node's advertised ports.
+
+    `servers` and `datagrams` are unset while the node is down.
+    """
 
     node: LocalNode
     peer_port: int
@@ -87,10 +90,10 @@ class _Gate:
 
 @dataclass(slots=True)
 class _Connection:
-    """One TCP connection through the proxy.
+    """One TCP connection through the fault-injecting proxy.
 
     writers: the writers to the endpoints that are connected so far.
-    way: the link that the connection belongs to, once its sender is known.
+    way: the directed network link that the connection belongs to, once its sender is known.
     """
 
     writers: list[asyncio.StreamWriter]
@@ -246,7 +249,7 @@ class Network:
 
 
 class _Datagrams(asyncio.DatagramProtocol):
-    """A UDP listener on one node's advertised gossip port, which passes each datagram to the proxy."""
+    """A UDP listener on one node's advertised gossip port, which passes each datagram to the fault-injecting proxy."""
 
     def __init__(self, network: Network, receiver: str) -> None:
         self._network = network

@@ -16,7 +16,10 @@ from cluster.node.membership.data_directory import STORE
 
 
 class OwnCluster:
-    """A `TestedCluster` of local processes that the run owns. All traffic between its nodes passes through `network`."""
+    """A cluster of local processes that a live chaos run starts for itself. It implements `TestedCluster`.
+
+    All traffic between its nodes passes through the fault-injecting proxy `network`.
+    """
 
     def __init__(self, live: LiveCluster, network: Network) -> None:
         self._live = live

@@ -24,7 +24,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Lead(msgspec.Struct, frozen=True, kw_only=True):
-    """An observed change of leader in the document's shard. `node` is empty if no leader was visible."""
+    """An observed change of leader in the shard of the document under test. `node` is empty if no leader was visible."""
 
     node: str
     term: int
@@ -32,7 +32,7 @@ class Lead(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LiveCall(msgspec.Struct, frozen=True, kw_only=True):
-    """One message that an actor sent, with its outcome.
+    """One message that an actor (a simulated user) sent in a live chaos run, with its outcome.
 
     actor: an index into `LiveRecord.actors`.
     outcome: "done", the name of the refusal or error, or "unknown" if the actor never learned the outcome.
@@ -50,16 +50,16 @@ class LiveCall(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Ran(msgspec.Struct, frozen=True, kw_only=True):
-    """One execution of an alarm or answer handler, formatted as a call."""
+    """One execution of an alarm handler or answer handler in a live chaos run, formatted like a function call."""
 
     what: str
     at_s: float
 
 
 class Violated(msgspec.Struct, frozen=True, kw_only=True):
-    """A check that failed during a live run.
+    """A check that failed during a live chaos run.
 
-    at_s: when the command ran, if known.
+    at_s: when the command that failed the check ran, if known.
     position: the document's position, such as "1.17"; empty for a check of a view.
     state: the document's state at that position, or the actor's view.
     before: the preceding commands, one per line.

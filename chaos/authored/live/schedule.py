@@ -52,10 +52,10 @@ OWN_NODES: Final = tuple(names(NODES))
 
 
 class Kind(NamedTuple):
-    """The parameters of one kind of fault.
+    """The parameters of one kind of fault that a live chaos run can inject.
 
     weight: its relative frequency in generated schedules.
-    unit: the field that holds its magnitude, if any.
+    unit: the name of the `PlannedFault` field that holds the fault's magnitude, if it has one.
     drawn: the range of that magnitude in generated schedules.
     on_network: whether it affects the traffic between nodes rather than the nodes themselves.
     """
@@ -85,7 +85,9 @@ WIPED_OF: Final = 3
 class PlannedFault(
     msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename={"at_s": "at", "for_s": "for"}
 ):
-    """One entry in a fault schedule. Exactly one of the fields named in KINDS is set, and it holds the target.
+    """One entry in a fault schedule.
+
+    Exactly one of the fields named in KINDS is set. Its name is the kind of fault, and its value is the fault's target.
 
     at_s: the start, in seconds since the start of the run.
     for_s: the duration.

@@ -39,7 +39,7 @@ ANSWERS_S: Final = 0.8
 
 @dataclass(slots=True)
 class Sent:
-    """A message that an actor sent, with its start and end times."""
+    """A message that an actor (a simulated user) sent in a live chaos run, with its start and end times."""
 
     actor: int
     call: Call
@@ -49,12 +49,13 @@ class Sent:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """The state that all actors and workers of a live run share.
+    """The state that all actors (simulated users) and workers of a live chaos run share.
 
     refusals: the document's refusal classes, by name.
     open_asks: returns the document's open asks for a principal.
     sent: all messages, in order.
-    failed: the view members that were missing because the author's code failed, each with an actor that observed it.
+    failed: the members that were missing from a view because the author's code failed. Each is paired with an actor that
+    received such a view.
     silent: the IDs of the asks that the test leaves unanswered.
     """
 
@@ -69,12 +70,14 @@ class Stage:
 
 
 class LiveSeat:
-    """The driver of one actor in a live run. It implements `cluster.chaos.actor.Seat` and runs one step at a time.
+    """The driver of one actor (a simulated user) in a live chaos run. It implements `cluster.chaos.actor.Seat`.
+
+    It runs the actor's scheduled actions one at a time.
 
     number: the actor's index.
-    document: a handle on the actor's own client.
+    document: a handle for the document under test, opened on the actor's own client.
     web: the actor's HTTP client.
-    simulation: the in-memory continuation after the run, or None until then.
+    simulation: the in-memory simulation that continues the run after it has ended, or None until then.
     """
 
     def __init__(self, stage: Stage, number: int, document: Document, web: Web) -> None:

@@ -15,7 +15,7 @@ Entrance = tuple[Sequence[str], Mapping[str, Any]]
 
 @dataclass(frozen=True, slots=True)
 class FaultOn:
-    """An active fault, with its target resolved to nodes or links.
+    """An active fault, with its target resolved to nodes or network links.
 
     nodes: the nodes that are killed or paused.
     ways: the directed links that are affected.

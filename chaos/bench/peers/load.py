@@ -29,7 +29,7 @@ class WrongValues(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Level:
-    """A load level: the number of concurrent callers, and each caller's think time after a response."""
+    """A load level: the number of concurrent clients, and each client's think time after a response."""
 
     name: str
     in_flight: int

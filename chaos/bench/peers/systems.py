@@ -43,10 +43,10 @@ STREAM: Final = json.dumps({"name": "bench", "subjects": ["bench"], "storage": "
 class Way:
     """One client interface to a benchmarked system, such as Moot over gRPC.
 
-    add: opens callers that increment the counter.
+    add: opens the clients that increment the benchmark's counter.
     value: extracts the counter's value from a response.
-    order: opens callers that place an order and wait for its confirmation; None if the system has no objects that can call each
-    other.
+    order: opens the clients that place an order and wait for its confirmation. None if the system has no objects that can call
+    each other.
     """
 
     add: Open

@@ -36,8 +36,8 @@ class Scene:
     """The clusters, workload and terminal that the disasters of a recovery drill operate on.
 
     live: the cluster that is currently serving.
-    spare: an empty single-node cluster that replaces it after a restore.
-    patience_s: the timeout for a repair.
+    spare: an empty single-node cluster that replaces `live` after a restore.
+    patience_s: the timeout for recovering from one disaster.
     """
 
     live: LiveCluster

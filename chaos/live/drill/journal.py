@@ -4,7 +4,7 @@ from cluster import Command, Document, anyone, field, on
 
 
 class Journal(Document, version=1):
-    """An append-only list of the numbers of all commands, in execution order."""
+    """A document for recovery drills, which lists the numbers that its commands carried, in execution order."""
 
     gate = anyone
 

@@ -21,7 +21,10 @@ ARCHIVE_EVERY_MS: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class Survived:
-    """The result of one disaster whose repair was verified. `kept` and `lost` count acknowledged commands."""
+    """The result of one disaster in a recovery drill, after the recovery from it was verified.
+
+    `kept` and `lost` count the acknowledged commands that survived and that did not.
+    """
 
     disaster: str
     kept: int

@@ -16,10 +16,10 @@ from cluster.local.local_cluster import environment_of_children
 
 
 class Terminal:
-    """The operator's terminal in a recovery drill. It runs repair commands, or prompts the user to run them.
+    """The operator's terminal in a recovery drill. It runs the `moot` commands for a recovery, or prompts the user to run them.
 
     tell: prints one line.
-    manual: whether the user types the repair commands.
+    manual: whether the user types those commands.
     addresses: the nodes that the commands connect to.
     """
 

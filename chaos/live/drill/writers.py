@@ -22,7 +22,7 @@ SETTINGS: Final = Settings(operation_timeout_ms=5_000)
 
 
 class DrillFailed(Exception):
-    """An error for a repair command that failed, or for a cluster that violated a guarantee during a drill."""
+    """An error for a recovery command that failed, or for a cluster that violated a guarantee during a drill."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,8 @@ def check_journal(key: str, acknowledged: Sequence[Acknowledged], numbers: Seque
 
 
 class Writers(Users):
-    """The workload of a recovery drill, which writes to one journal per shard for the duration of an `async with` block.
+    """The workload of a recovery drill, which writes to one `Journal` document per shard for the duration of an `async with`
+    block.
 
     acknowledged: the acknowledged commands of each journal.
     """

@@ -26,7 +26,7 @@ PAIRS = tuple(f"{action}/{path}" for action in ACTIONS for path in (*Circumstanc
 
 
 class Paths:
-    """A coverage tracker that records which delivery paths served the viewer during each action of a privacy run."""
+    """A coverage tracker that records which code paths delivered data to the viewer during each script of a privacy run."""
 
     def __init__(self, world: PrivacyWorld) -> None:
         self._world = world

@@ -48,7 +48,7 @@ class Step:
     """One command in the script of a privacy test.
 
     slot: the parameter that takes a generated value, if any.
-    values: that value in each of the two worlds.
+    values: that value in each of the two runs that the test compares.
     by_viewer: whether the viewer sends the command instead of the owner.
     refused: whether the document refuses it.
     pipelined: whether it is sent in the same frame as the previous step.
@@ -73,11 +73,11 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """One privacy test case: a scripted action in one viewing circumstance, on its own document.
+    """One privacy test case: a script of commands and a way of watching (`Circumstance`), on a document of its own.
 
-    unwatched: the steps before any watch opens.
-    early: the steps before the interruption.
-    late: the steps after the interruption.
+    unwatched: the commands that are sent before any watch opens.
+    early: the commands that are sent before the cluster event (`Interruption`) that interrupts the script.
+    late: the commands that are sent after that event.
     """
 
     action: str
@@ -101,7 +101,7 @@ class Episode:
 class PrivacyPlan:
     """The plan of a privacy run: the test cases (episodes), which all run concurrently, and the event that interrupts them.
 
-    repeated: whether the first world is rerun to check that it is deterministic.
+    repeated: whether the first of the two compared runs is repeated, to check that it is deterministic.
     """
 
     episodes: tuple[Episode, ...]

@@ -60,9 +60,10 @@ def run_episodes(world: PrivacyWorld) -> None:
 
 
 class _Phases:
-    """The driver that takes all episodes of a privacy run through their phases.
+    """The driver that takes all test cases (`Episode`) of a privacy run through their phases.
 
-    Each viewing circumstance has one session for the viewer and one for the owner, who watches alongside it.
+    Each way of watching (`Circumstance`) has two sessions: one for the viewer, and one for the document's owner, who also
+    watches.
     """
 
     def __init__(self, world: PrivacyWorld, paths: Paths) -> None:

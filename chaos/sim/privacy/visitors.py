@@ -43,7 +43,7 @@ class Screen:
     """A scripted client's state for one watched document or query.
 
     watch: the watch number, or 0 if no watch is open.
-    index: the index of the current view, or -1 before the first.
+    index: the document index of the current view, or -1 before the first view.
     asked: the newest version of the arguments that was sent.
     shown: the version of the arguments that the view reflects.
     """
@@ -58,7 +58,7 @@ class Screen:
 class Visitor(SessionClient):
     """A scripted client session in a privacy run. If it belongs to the viewer, it records every event that it receives.
 
-    stalls: whether each watch runs out of credit after its first delta.
+    stalls: whether each watch runs out of flow-control credit after its first delta.
     """
 
     world: PrivacyWorld

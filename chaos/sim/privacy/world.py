@@ -18,7 +18,7 @@ class PrivacyWorld(World):
     """One of the two simulated runs that a privacy test compares. It skips the Raft and replica checkers of ordinary seeds.
 
     variant: which value of each secret it uses, 0 or 1.
-    checker: the non-interference checker, shared by the worlds of one scenario.
+    checker: the non-interference checker, shared by the runs of one scenario.
     transcript: everything that the viewer has received.
     loop: the event loop that runs the scripts.
     """

@@ -67,7 +67,9 @@ _NAMING: Final = (StrType, IntType, BoolType, PrincipalType, EnumType, LiteralTy
 
 @dataclass(frozen=True, slots=True)
 class Declared:
-    """The declaration of a measure, such as `measure.sum("points")`, before it is validated against the export's type.
+    """The declaration of a measure (one statistic of an aggregate), such as `measure.sum("points")`.
+
+    It has not been validated against the export's type yet.
 
     of: the measure that `group` computes for each group.
     disclose: whether the measure may reveal a non-public field.
@@ -83,7 +85,9 @@ class Declared:
 
 @dataclass(frozen=True, slots=True)
 class DeclaredIndex:
-    """The declaration of an aggregate's index, before it is validated against the export's type."""
+    """The declaration of an aggregate's index (a sorted list of documents), before it is validated against the
+    export's type.
+    """
 
     by: tuple[str, ...]
     of: str

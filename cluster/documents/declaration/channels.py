@@ -175,7 +175,9 @@ def _paid(payload: bytes) -> dict[str, Any]:
 
 
 class Answering(Channel):
-    """An @on.answer handler. Its only parameter is a Maybe that holds the answer, or is empty if there was none."""
+    """An @on.answer handler. Its only parameter is a Maybe that holds the answer to an ask, or is empty if no answer
+    arrived.
+    """
 
     __slots__ = ()
 
@@ -221,7 +223,8 @@ class View:
 class Export:
     """A value that a document computes from its state alone and publishes to other documents.
 
-    to: the policy that decides which documents receive it. By default, only spaces with the same owners do.
+    to: the policy that decides which documents receive the value. By default, only documents in spaces with the same owners as
+    the exporting space receive it.
     """
 
     name: str
@@ -259,9 +262,9 @@ class Adding:
 
 
 class HiddenTally(Channel):
-    """The channel of a Tally that is hidden from some viewers.
+    """The built-in channel that increments a Tally whose value is hidden from some viewers.
 
-    Senders receive null instead of the sum (see views/answers.py).
+    Senders receive null instead of the tally's new value (see views/answers.py).
     """
 
     __slots__ = ()

@@ -63,8 +63,12 @@ class Change:
     """An incompatible difference between two versions of a document class.
 
     where: the name of the field or handler.
-    code: `upgrade` (the state needs a hook), `message` (clients of the old code would break), `version`, `armed` (a pending
-    alarm or ask needs a removed handler) or `flow` (a suspended flow could not resume).
+    code: the kind of incompatibility, one of:
+    - `upgrade`: the state needs an upgrade hook.
+    - `message`: clients of the old code would break.
+    - `version`: the fields changed without a version increase, or the version decreased.
+    - `armed`: a pending alarm or ask needs a handler that was removed.
+    - `flow`: a suspended flow could not resume.
     """
 
     where: str
@@ -78,7 +82,7 @@ class Carried:
     """The migration plan for the fields of a document between two code versions.
 
     sources: maps each new field to the old field that supplies its value.
-    changes: the differences that need a hook.
+    changes: the differences that need an upgrade hook.
     dropped: the removed fields, including record fields such as `Bid.cents`. Each maps to the new fields of the same type,
     which are candidates for a rename.
     conversions: converters for the fields whose stored values the new type cannot read directly.
@@ -406,10 +410,12 @@ _ARRAYS: Final = (ListType, TupleType)
 
 
 class _Texts(NamedTuple):
-    """Message templates that explain why values of one type cannot be read as another. The defaults compare two versions.
+    """Message templates that explain why values of one type cannot be read as another type.
 
-    field: for fields that only the producer has. Empty if such fields are allowed.
-    unset: for those of these fields that have a default, if they need a different message.
+    The default templates are worded for comparing two versions of a document class.
+
+    field: the template for a field that the value's type has and the reader's type does not. Empty if such fields are allowed.
+    unset: the template to use instead of `field` if that field has a default. Empty if `field` also covers this case.
     """
 
     other: str = "the type changed from {} to {}"

@@ -76,9 +76,9 @@ def links(export: Callable[[Any], T], *, keys: Callable[[Any], Iterable[str | Pr
 class Linked:
     """The descriptor that implements a link attribute of a document.
 
-    prefix: `space.export`. Together with a key, it names a source (see handlers/links.py).
+    prefix: `space.export`. Together with a document's key, it identifies one linked value (see handlers/links.py).
     type: the type of the exported values.
-    handler: the handler that updates call, if any.
+    handler: the handler that is called when a linked value changes, if any.
     steps: see `Link`.
     """
 

@@ -28,7 +28,10 @@ _ROLES: Final = frozenset({"gate", "listing"})
 
 @dataclass(frozen=True, slots=True)
 class AllOf:
-    """A policy that allows a viewer only if all of `policies` do. An element that is not a function denies everyone."""
+    """A policy that allows a viewer only if all of `policies` do.
+
+    If an element of `policies` is not a function, every viewer is denied.
+    """
 
     policies: tuple[Any, ...]
 
@@ -48,10 +51,11 @@ NOBODY: Final = AllOf((None,))
 
 
 class Problem(NamedTuple):
-    """A finding about a declaration that does not protect what it appears to protect.
+    """A deployment diagnostic for a declaration that appears to restrict access to data but does not.
 
     where: the class and the name of its member.
-    refuses: whether the deployment is rejected. False, for a warning, if the declaration may be intentional.
+    refuses: whether the deployment is rejected. It is False if the declaration may be intentional, in which case this is only a
+    warning.
     """
 
     where: tuple[type, str]

@@ -21,7 +21,7 @@ class StatelessGate:
 
     function: the policy, which takes (self, who).
     owner: the object passed as `self`.
-    semantics: the runtime version of its code (see meter.py).
+    semantics: the bundle format of the policy's code (see meter.py).
     """
 
     __slots__ = ("_function", "_owner", "_semantics", "_steps")

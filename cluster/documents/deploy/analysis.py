@@ -49,16 +49,17 @@ class Analysis:
     """The result of statically analysing a bundle: its compiled code and its findings.
 
     entry, wanted: the entry module, and the name of the requested document class, if any.
-    origins: see `analyse`.
-    findings: the deployment errors. If there are any, only the bundle's outline is executed (see outline.py).
-    trees: the syntax trees for the checks, by module name. Flows are plain functions here; the executed code has them
-    rewritten.
+    origins: the author's local files, keyed by their paths in the bundle.
+    findings: the deployment errors. If there are any, only the bundle's declarations are executed, without the rejected code
+    (see outline.py).
+    trees: the syntax trees for the checks, by module name. In these trees, flows are plain functions. They are rewritten only
+    in the code that is executed.
     code: the code object of each module, or the error to raise when it is executed.
     named: for each top-level name, the names that its definition uses.
     after_sends: the answer handlers that only receive results of `ctx.send`, never answers from workers.
     waits: whether the bundle has flows.
-    uses: how the code uses attributes. None in format 1.
-    classes: the facts about each top-level class, by module and class name. Empty in format 1.
+    uses: how the code uses attributes. None in bundle format 1.
+    classes: the facts about each top-level class, by module and class name. Empty in bundle format 1.
     """
 
     bundle: bundles.Bundle

@@ -65,10 +65,10 @@ _DECODER: Final = msgspec.msgpack.Decoder(_Wire)
 class Bundle:
     """A deployment artifact: the files of a document type, and the name of its document class.
 
-    entry: `module` or `module:Class`. Without a class, it means the module's only document class. The module may be a manifest,
-    `document.json` (see documents/wasm).
+    entry: `module` or `module:Class`. If no class is named, the module's only document class is used. The module may be a
+    manifest, `document.json` (see documents/wasm).
     files: (relative path, content), sorted by path.
-    format: the runtime version of the code (see meter.py).
+    format: the bundle format, which selects the version of the runtime's behavior for this code (see meter.py).
     """
 
     entry: str

@@ -56,10 +56,10 @@ _COMPOUND: Final = (ast.For, ast.comprehension, ast.Compare, ast.Starred, ast.Fo
 
 
 class Uses(Visitor):
-    """An AST visitor that records which attributes a bundle's code assigns or lets escape.
+    """An AST visitor that records which attributes a bundle's code assigns, and which escape (are passed on to other code).
 
-    changed, handed_on: the names of assigned and escaping attributes. Attributes of `self` are keyed by class name, others by
-    "".
+    changed, handed_on: the names of assigned and escaping attributes. Attributes of `self` are listed under the name of their
+    class, and all other attributes under the empty string.
     matched: the classes whose fields are captured by positional patterns.
     compared: for each identity comparison (`is`), the (class, field) pairs among its operands.
     """

@@ -17,7 +17,7 @@ from cluster.documents.state import StateType
 
 @dataclass(frozen=True, slots=True)
 class BrokenLink:
-    """A link that stays empty because its export is missing or has an incompatible type.
+    """A link that never receives a value, because the export that it names is missing or has an incompatible type.
 
     space, link: the linking space and the name of the link.
     export: the link's target, as `space.name`.

@@ -61,7 +61,7 @@ class Linter(Visitor):
     modules: the bundle's own modules.
     private: the underscore-prefixed names that the bundle itself defines.
     decorators: the functions that run only while the bundle loads (see registries.py).
-    semantics: the runtime version of the code (see meter.py).
+    semantics: the bundle format of the code (see meter.py).
     """
 
     def __init__(

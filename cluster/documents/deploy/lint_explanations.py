@@ -22,8 +22,8 @@ _IMPORTED: Final = re.compile(
 class Explanation:
     """The documentation of one deployment rule, with a failing and a passing example.
 
-    code: the code that findings use.
-    refused, instead: the cells of the rule's table row.
+    code: the rule's identifier, as it appears in deployment errors.
+    refused, instead: what the rule rejects and what to write instead, as shown in the table of rules.
     why: the purpose of the rule.
     broken, repaired: example modules, without the import from moot. Empty if a Python module cannot violate the rule.
     entry: the document class, if the example has several.

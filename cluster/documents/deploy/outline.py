@@ -32,7 +32,7 @@ def _name(node: ast.AST) -> str:
 
 
 class _Outliner(ast.NodeTransformer):
-    """An AST transformer that removes rejected imports and the bodies of rejected functions.
+    """An AST transformer that removes the imports and function bodies that have deployment errors.
 
     gone: the names whose imports were removed.
     possible: whether all rejected code could be removed.

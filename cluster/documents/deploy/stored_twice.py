@@ -34,7 +34,7 @@ _Part = Literal["whole", "item", "looped"]
 class StoredAgain(NamedTuple):
     """A source line that stores the value of one field, or a part of it, in another field.
 
-    made: the name of the callable that receives the value, if the call's result is what is stored.
+    made: if the line passes the value to a callable and stores the result, the name of that callable.
     """
 
     line: int

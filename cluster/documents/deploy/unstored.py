@@ -98,10 +98,12 @@ def _tells_self(function: ast.FunctionDef) -> bool:
 
 
 class _Part(NamedTuple):
-    """The part of a new record that a variable refers to, between two source positions of a function.
+    """The part of a new record that a variable refers to, within one source range of a function.
+
+    A record is new as long as it cannot have been stored in the document's state.
 
     record: the variable that refers to the entire record.
-    since: the position from which the record is new.
+    since: the source location from which the record is new.
     read: whether the record was decoded from a message.
     """
 
@@ -154,7 +156,10 @@ def _named(node: ast.expr) -> str:
 
 
 class _Uses:
-    """The escape analysis of one function: where its new records are mutated, and where they may escape."""
+    """The escape analysis of one function.
+
+    It finds where the function mutates records that are not stored in the state yet, and where those records may escape.
+    """
 
     def __init__(self, nodes: list[ast.AST], parts: dict[str, _Part], bound: Counter[str], known: Known) -> None:
         self._known = known

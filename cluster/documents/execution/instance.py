@@ -118,7 +118,7 @@ def _one_of(handlers: list[Channel]) -> Channel:
 
 @dataclass(slots=True, frozen=True)
 class Trigger:
-    """The cause of a handler call other than a client message, such as an alarm, an answer or a connection change.
+    """An event other than a client message that calls a handler, such as an alarm, an answer or a connection change.
 
     id: the ID of the alarm, ask or connection. It becomes `ctx.cause`.
     consume: performs the write that completes the alarm or ask, or that adds or removes the connection.
@@ -127,8 +127,9 @@ class Trigger:
     kept_on_failure: whether that write persists when the handler fails in any other way.
     refused: why there is no answer: another document's refusal, or a worker's reason. It becomes `ctx.refused`.
     answer_bytes_max: if nonzero, a limit on the handler's answer that replaces the one in the settings.
-    unheard: adds a report for operators to the outcome, when no handler receives the result or can act on it.
-    postpone: called instead of `consume` if items in flight leave no outbox capacity for what the handler sends.
+    unheard: a function that adds a report for operators to the command's outcome. It is set when no handler receives the result
+    of a sent message, or when no handler can act on that result.
+    postpone: called instead of `consume` if the handler failed because undelivered messages fill the outbox.
     """
 
     id: str
@@ -152,7 +153,7 @@ _DELIVERED: Final = Trigger("", lambda: None, gated=True, answer_bytes_max=ANSWE
 
 
 class _NotAdmitted(Exception):
-    """Raised when the gate denies the principal whose first access created the document.
+    """Raised when a document is being created on its first access, and its gate denies the principal that made the access.
 
     denied: the outcome of the command.
     """

@@ -22,7 +22,7 @@ NOT_ASKED: Final = {"by": "budget"}
 
 
 class Additions(Struct, frozen=True):
-    """A batch of increments to one tally, sent on ADDED_CHANNEL.
+    """A batch of increments to one tally, sent as one message on the built-in channel `ADDED_CHANNEL`.
 
     by: the amount that each principal adds.
     """

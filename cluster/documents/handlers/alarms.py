@@ -92,7 +92,8 @@ class Ask(Record):
     """An open request to a user or worker, as stored in the document's state.
 
     to: the principal that may answer.
-    handler: the handler that receives the answer. Empty for an undo ask.
+    handler: the handler that receives the answer. Empty for an undo ask, which asks a worker to compensate for an earlier
+    answer.
     request: the request, as canonical JSON.
     due: the deadline for an answer, in Unix milliseconds.
     """
@@ -114,7 +115,7 @@ _FIELDS: Final = {
 
 
 class _Held(msgspec.Struct, rename=_FIELDS):
-    """The hidden fields of a document's dump that describe its pending work."""
+    """The internal fields of a document's serialized state that describe its pending work, such as alarms and asks."""
 
     alarms: dict[str, _HeldAlarm] = {}
     asks: dict[str, _HeldAsk] = {}
@@ -161,7 +162,7 @@ class Waits:
     handlers: the handlers that will be called, and the names that flows depend on (see `needed_by`). The document cannot be
     upgraded to code that is missing any of them.
     connected: whether the document has open connections.
-    woken: whether its links must be followed while it is not in memory.
+    woken: whether the node must keep the document's links up to date even while the document is not in memory.
     sends: whether its outbox has undelivered messages.
     """
 

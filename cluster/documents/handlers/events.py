@@ -46,7 +46,7 @@ class _Emitted:
     """An event that the running command has emitted, buffered until the command succeeds.
 
     size: the size of the body, including hidden fields.
-    shown: a copy of the event as emitted, if the policy takes it as an argument.
+    shown: a copy of the event as emitted, if the policy that selects its viewers takes the event as an argument.
     is_bound: whether the policy was passed as a bound method, so that Python has already resolved overrides.
     """
 

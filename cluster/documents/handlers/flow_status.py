@@ -73,7 +73,7 @@ _FIELDS = {"alarms": ALARMS_FIELD, "asks": ASKS_FIELD, "outbox": OUTBOX_FIELD, "
 
 
 class _Held(msgspec.Struct, rename=_FIELDS):
-    """The hidden fields of a document's dump that are needed to report the status of its flows."""
+    """The internal fields of a document's serialized state that are needed to report the status of its flows."""
 
     alarms: dict[str, _Alarm] = {}
     asks: dict[str, _Ask] = {}

@@ -69,12 +69,13 @@ class Flow(Record):
     since: when it was suspended, in Unix milliseconds.
     variables: its serialized variables (see kept_values.py).
     classes: the names of the user-defined classes in the variables.
-    how: "one", "list", "tuple" or "first" (see Group).
+    how: how it awaits its operations: "one", "list", "tuple" or "first" (see Group).
     waits: the ids of the operations that it awaits.
-    results: the results received so far, by position in `waits`.
-    came: the retained input of a failed segment, as four strings: the id, handler, payload and refusal. In a `ctx.all`, four
-    more follow for each further result that could not be processed.
-    failures: how many times the segment has failed.
+    results: the results received so far, in the order of `waits`.
+    came: if the code after the await (a segment) has failed, its input, which is retained for a retry. The input is four
+    strings: the id, handler, payload and refusal. If the flow awaits a `ctx.all`, four more strings follow for each further
+    result that could not be processed.
+    failures: how many times that segment has failed.
     error: the id of the latest failure.
     """
 
@@ -141,7 +142,7 @@ class Call:
 
 
 class Running:
-    """The in-memory state of a flow while one of its segments runs.
+    """The in-memory state of a flow while one of its segments (the code between two awaits) runs.
 
     cancelled: whether it was cancelled while running.
     suspended: whether it has suspended at an await. `how`, `waits` and `results` are then as in Flow.
@@ -194,7 +195,7 @@ class Running:
 class DocumentFlows:
     """The flow scheduler of one document, which starts, suspends, resumes and cancels its flows.
 
-    answers: the held answers, or None before format 4.
+    answers: the answers that the document has acknowledged but not yet passed to its flows. None before bundle format 4.
     """
 
     __slots__ = ("_continued", "_declaration", "_document", "_pending", "_running", "answers")

@@ -33,7 +33,9 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class HeldAnswer(Record):
-    """An acknowledged answer that its flow has not received yet, stored so that it can be undone.
+    """An answer to an ask that the document has acknowledged, but that the awaiting flow has not received yet.
+
+    It is stored so that the document can ask its sender to undo it if the flow stops waiting.
 
     by: the principal that answered.
     request, value: the request and the answer, as canonical JSON.
@@ -52,7 +54,8 @@ def answer_fields() -> dict[str, FieldSpec]:
 class HeldAnswers:
     """The answers that one document has acknowledged but not yet passed to its flows.
 
-    Tracking them costs no steps, so a handler that fits its budget in format 3 also fits it in format 4.
+    Tracking them costs no steps, so a handler that fits its budget in bundle format 3, which does not track them, also fits its
+    budget in format 4.
     """
 
     __slots__ = ("_arrived", "_document", "_pending")

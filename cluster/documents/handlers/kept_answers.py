@@ -27,7 +27,8 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 class FlowBlocked(Refused):
     """A part of a flow has failed, and must succeed first.
 
-    The refusal of a command that would cancel or overtake a flow whose failed segment is still being retried.
+    If the code after an await fails, the flow retries it. Until the retry succeeds, this refusal is returned for any command
+    that would cancel the flow, or would let another branch of a `ctx.first` win against it.
     """
 
 

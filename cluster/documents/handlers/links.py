@@ -53,7 +53,7 @@ class Received(Record):
 
 
 class Update(Struct, frozen=True):
-    """The payload of a link update: a source's exported value at one position.
+    """The payload of a link update: the value that a linked (source) document exported at one position.
 
     link: the name of the source.
     epoch, index: the source's position.

@@ -44,9 +44,9 @@ class Sent(Record):
     payload: the arguments, as canonical JSON.
     then: the handler that receives the result, or empty.
     epoch, index, number: the position of the sending command, and the sequence number within it.
-    until: when the message is withdrawn, in Unix milliseconds, or 0 for never.
+    until: when the message is withdrawn automatically, in Unix milliseconds, or 0 for never.
     creates: whether to create the target if it never existed.
-    hops: the hop count of the sending command (see runtime.Exports).
+    hops: the length of the chain of link updates that caused the sending command (see `runtime.Exports.hops`).
     defaults: see Delivery.
     """
 

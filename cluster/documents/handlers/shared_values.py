@@ -33,8 +33,8 @@ class Sharing:
     """The record of which mutable objects one running flow shares with other flows. Objects are keyed by their `id()`.
 
     kept: the mutable objects in its variables, once it has suspended.
-    lent: the objects that it must return to its parent, in order.
-    copied: the objects that it must not modify.
+    lent: the objects that the flow owns until it finishes, and must then return to its parent, in order.
+    copied: the objects of which other flows have their own copies, so that this flow must not modify them.
     borrowed: the lent objects, and those that its children have just returned.
     below: the child flows that it has just started and awaits, by flow id.
     stale: whether `lent` or `copied` has grown since its variables were stored.

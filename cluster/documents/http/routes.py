@@ -127,8 +127,8 @@ class _JsonBodyRedactor:
 class Route(Channel):
     """An HTTP handler with its method and path.
 
-    It is a channel that clients cannot address by name: they send a request to HTTP_CHANNEL, and the request's method and path
-    select the route.
+    Clients cannot address this handler by a channel name. Instead, they send a request to HTTP_CHANNEL, and the request's
+    method and path select the route.
 
     method, path: as declared.
     parts: the path's components. A path parameter is the pair (name, whether it is an integer).

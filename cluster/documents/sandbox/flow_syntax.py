@@ -73,7 +73,7 @@ class Choice(ast.stmt):
 
 
 class Site(NamedTuple):
-    """A call that a flow can await. It gets a generated handler, which resumes the flow.
+    """A call that a flow can await. The compiler generates a handler for the call, which resumes the flow.
 
     name: the name of the handler.
     kind: "pause", "ask" or "send".
@@ -358,8 +358,8 @@ class _Calls(ast.NodeTransformer):
     """A transformer that attaches a resume handler to each awaitable call in a flow. For example, `ctx.sleep(delay)` becomes an
     alarm.
 
-    name: the name of the step. It is empty for a statement without an await, which may still create an awaitable for later in
-    the same segment: `question = ctx.ask(...)`.
+    name: the name of the suspension point. It is empty for a statement without an await, which may still create an awaitable
+    that the flow's next await uses, as in `question = ctx.ask(...)`.
     """
 
     def __init__(self, flow: FlowSyntax, name: str = "") -> None:

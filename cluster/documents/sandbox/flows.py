@@ -216,9 +216,10 @@ def _either(*tests: ast.expr) -> ast.expr:
 
 
 class _Entered:
-    """A pass that rewrites a flow's body so that execution can skip directly to any step.
+    """A pass that rewrites a flow's body so that execution can skip directly to any suspension point (await).
 
-    `@at` holds the number of the target step, and is reset to 0 once execution reaches it.
+    The generated variable `@at` holds the number of the target suspension point, and is reset to 0 once execution reaches that
+    point.
     """
 
     def __init__(self, body: Sequence[ast.stmt]) -> None:

@@ -85,7 +85,11 @@ def sliceable(value: T) -> T:
 
 
 class _Spliced:
-    """A proxy for the list in a slice assignment. It charges for a value longer than the list, whose copy is already paid."""
+    """A proxy for the target list of a slice assignment, which meters the assignment.
+
+    The cost of copying the list is already charged. If the assigned value has a known length, the proxy therefore charges only
+    for the items by which the value is longer than the list.
+    """
 
     __slots__ = ("_items",)
 

@@ -95,8 +95,8 @@ else:
 class CachedProperty:
     """A `functools.cached_property` whose cache lasts only until the end of the command.
 
-    Longer-lived objects, such as records and Enum members, therefore cost the same on every replica, regardless of what ran
-    there before. Identical immutable values share one cache entry.
+    Reading the property therefore costs the same steps on every replica, regardless of what ran there before. This matters for
+    objects that outlive a command, such as records and Enum members. Identical immutable values share one cache entry.
     """
 
     __slots__ = ("_moot_function", "_moot_name")

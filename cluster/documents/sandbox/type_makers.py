@@ -24,7 +24,10 @@ CHARACTER_STEPS: Final = 8
 
 
 class _TypedDictMeta(type):
-    """The metaclass of the sandbox's `TypedDict`. With Python's own, calling the class would call the unmetered `dict`."""
+    """The metaclass of the sandbox's `TypedDict`.
+
+    With Python's own metaclass, calling a `TypedDict` class would call the unmetered `dict`.
+    """
 
     def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any], total: bool = True) -> _TypedDictMeta:
         if bases != (dict,) and not all(isinstance(base, cls) or base is typing.Generic for base in bases):

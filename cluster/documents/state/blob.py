@@ -207,7 +207,7 @@ def own_data(blob: Blob) -> bytes:
 
 
 class Reference(dict[str, Any]):
-    """The plain and JSON form of a Blob: {"hash", "size", "media_type"}.
+    """The form in which a Blob is stored and shown as JSON: {"hash", "size", "media_type"}.
 
     blob: the Blob itself, set only in the writes of the running command.
     """
@@ -351,7 +351,10 @@ def content_of(blob: Blob) -> Content:
 
 
 class BlobStore(Node):
-    """The bytes of a document's blobs, by hash. The journal does not log them, because the logged references suffice."""
+    """The bytes of a document's blobs, by hash.
+
+    The transaction journal does not log these bytes, because the logged references to the blobs already contain their hashes.
+    """
 
     __slots__ = ("items",)
 

@@ -56,7 +56,7 @@ PARTS: Final = ("item", "key", "value", "row", "inner")
 
 
 class Unconvertible(Exception):
-    """Raised when an old type cannot be converted to a new one without a hook. The message explains why.
+    """Raised when an old type cannot be converted to a new one without an upgrade hook. The message explains why.
 
     instead: a change that would make the hook unnecessary, if there is an easy one.
     """
@@ -70,7 +70,8 @@ class Conversion:
     """A conversion from the values of an old type to those of a new type.
 
     convert: the conversion function.
-    readable: whether the new type can read the old type's stored form, not counting its components.
+    readable: whether the new type can read the old type's stored form. This considers only the outer type; `parts` covers the
+    components.
     parts: the conversions of the components.
     """
 
@@ -134,7 +135,7 @@ def for_new_field(names: Iterable[str]) -> str:
 class Conversions:
     """A memoizing planner that finds the conversion between two state types.
 
-    hooks: the author's hooks, keyed by the record class that they return.
+    hooks: the author's upgrade hooks, keyed by the record class that they return.
     dropped: maps each removed record field, such as `Bid.cents`, to the new fields of the same type.
     """
 

@@ -38,7 +38,10 @@ PUT_STEPS: Final = 2
 
 
 class _Twin:
-    """A lookup probe that compares like a given value and records what it matched, to retrieve a dict's stored key."""
+    """A lookup probe that retrieves the key object that a dict stores.
+
+    It hashes and compares like a given value, and records the stored key that it matched.
+    """
 
     __slots__ = ("_value", "met")
 
@@ -367,7 +370,7 @@ def _plain_dict(other: Any) -> dict[Any, Any]:
 
 
 class DictType(StateType):
-    """The state type of `dict[K, V]`. Its JSON form is an object whose member names are the wire keys."""
+    """The state type of `dict[K, V]`. Its JSON form is an object whose member names are the keys, encoded as strings."""
 
     __slots__ = ("flat", "key", "value")
 

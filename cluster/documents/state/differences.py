@@ -131,7 +131,8 @@ class ObjectChange:
     keys: all current members, in order.
     name, value: return a member's name and value in JSON form.
     inner: returns the patch of a member that existed before.
-    before, after: the members that follow the last one known to have kept its position, in their old and new order.
+    before, after: the trailing members that may have moved, in their old and new order, respectively. All members ahead of them
+    are known to have kept their positions.
     left: other members that existed before, and are now either removed or in `after`.
     """
 

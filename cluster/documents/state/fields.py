@@ -31,9 +31,9 @@ ABSENT = _Absent()
 
 @dataclass(slots=True, frozen=True)
 class Window:
-    """The rows of a table that a viewer is shown: the `latest` of those that it may see.
+    """The rows of a table that a viewer is shown: of the rows that the viewer may see, the newest `latest`.
 
-    at_most: the most that a viewer may ask for instead.
+    at_most: the largest number of rows that a viewer may request instead of `latest`.
     """
 
     latest: int

@@ -66,7 +66,10 @@ class Ordered(Protocol):
 
 
 class Lifetime:
-    """A validity token that all handles of one command share. The handles are stale once `journal` is None."""
+    """A validity token that is shared by all references into the state (handles) that one command obtains.
+
+    The handles are stale once `journal` is None.
+    """
 
     __slots__ = ("journal",)
 
@@ -117,15 +120,15 @@ class Journal:
     """The transaction journal of one document, which records the running command's writes and how to undo them.
 
     read_only: while set, every write raises WriteInReadHandler.
-    splices_retained_max: how many splices each Text retains for transforming edits (a space setting).
+    splices_retained_max: how many splices each Text retains for rebasing concurrent edits (a space setting).
     charge: called before work that is proportional to a container's size, with the amount. May raise.
     reads: if not None, collects the names of the fields that are read.
     index: the document index of the running command.
     size: the approximate size of the state in bytes, updated on every write.
     shared: the values that may currently have more than one location, by id.
     saved: the ids of values that `undo` restores whole, so that further writes to them need no undo entry.
-    unlogged: writes that are excluded from the digest chain, each with the length of `log` at the time. Patches need their old
-    values.
+    unlogged: writes that are excluded from the digest chain, each with the length of `log` at the time. They are recorded
+    because their old values are needed to compute the patches for viewers.
     author: returns the line of the author's code that is running.
     """
 

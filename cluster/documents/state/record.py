@@ -264,7 +264,10 @@ def new_record(cls: type[Record]) -> Record:
 
 
 class _Part:
-    """A descriptor for a record field that holds a node. Reading it passes the record's lifetime on to the node."""
+    """A descriptor for a record field that holds a mutable value (a `Node`).
+
+    Reading the field gives that value the record's `Lifetime`, so both become stale when the command ends.
+    """
 
     __slots__ = ("_name",)
 
@@ -288,15 +291,15 @@ class _Part:
 class RecordType(MembersType):
     """The state type of a Record class.
 
-    parts: the fields whose values are nodes.
+    parts: the fields whose values are mutable nodes of the state tree (`Node`).
     flat_parts: whether those nodes contain only immutable values.
     is_simple: whether all fields are resolved and none holds a node.
     last_defaults: maps a number of positional arguments to the defaults of the remaining fields, if those are all immutable.
     finishes: whether the author defined `__post_init__`.
     masked: the fields that a property or a method overrides, each with the overriding class.
-    narrowed: for bundle formats 1 to 3, the fields whose visibility to viewers is stricter than `options` declares. Command
-    outcomes are replayed, so they still follow `options`.
-    to_convert: the fields whose plain form differs from their value.
+    narrowed: for bundle formats 1 to 3, the fields whose visibility to viewers is stricter than `options` declares. The
+    outcomes of commands still follow `options`, because they must not change when they are replayed.
+    to_convert: the fields whose stored (plain) form differs from their Python value.
     to_show: the fields whose JSON form differs from their plain form.
     sized: the variable-size fields.
     size_of_rest: the size of a record without the values of the `sized` fields.

@@ -60,7 +60,10 @@ class _RenewedEnum(EnumType):
 
 
 class _RenewedSet(OrderedSetType):
-    """The state type of an old set whose values may become equal in the new code, as Enum aliases do. It keeps the first."""
+    """The state type with which an upgrade loads an old set whose distinct values may be equal in the new code.
+
+    This happens when Enum members become aliases. Of several equal values, the set keeps the first.
+    """
 
     __slots__ = ()
 
@@ -72,7 +75,7 @@ class Renewal:
     """A resolver for the state types with which an upgrade loads the old state.
 
     classes: the new code's classes, by name.
-    hooked: the record classes that hooks build from old records.
+    hooked: the record classes that upgrade hooks build from old records.
     semantics: the bundle format of the new code.
     """
 

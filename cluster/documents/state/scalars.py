@@ -213,8 +213,8 @@ class BytesType(StateType):
 class DecimalType(KeyType):
     """The state type of finite decimals with at most 34 digits (decimal128). Its JSON form is a string.
 
-    Trailing zeros are part of the value, but 1.0 and 1.00 are the same key, whose wire key has no trailing zeros. Bundle format
-    1 does not support decimal keys.
+    Trailing zeros are part of the value, but as dict or table keys, 1.0 and 1.00 are equal. A key is therefore encoded without
+    trailing zeros. Bundle format 1 does not support decimal keys.
     """
 
     __slots__ = ()
@@ -476,7 +476,7 @@ class TimedeltaType(KeyType):
 
 
 class PrincipalType(KeyType):
-    """The state type of principals. Both the plain form and the JSON form are `agent@authority`."""
+    """The state type of principals. A principal is stored and shown in JSON as `agent@authority`."""
 
     __slots__ = ()
     plain_is_json = True

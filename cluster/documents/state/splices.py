@@ -22,7 +22,9 @@ Splice = tuple[int, int, int]
 
 @dataclass(slots=True)
 class Edit:
-    """A text edit that is being transformed: an insertion point, and disjoint, ascending ranges [start, end) to delete."""
+    """A text edit that is being rebased over concurrent edits: an insertion point, and disjoint, ascending ranges [start, end)
+    to delete.
+    """
 
     point: int
     ranges: list[tuple[int, int]]

@@ -122,7 +122,7 @@ class Tally(Node):
 
 
 class TallyType(StateType):
-    """The state type of `Tally`. Its plain and JSON forms are those of an int."""
+    """The state type of `Tally`. A tally is stored and shown in JSON like an int."""
 
     __slots__ = ()
 

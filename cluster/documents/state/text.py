@@ -370,7 +370,7 @@ def _split(text: str) -> list[str]:
 class TextType(StateType):
     """The state type of `Text`.
 
-    The JSON form is a string; the plain form is [text, floor, [index, at, deleted, inserted]...].
+    The JSON form is a string; the stored (plain) form is [text, floor, [index, at, deleted, inserted]...].
     """
 
     __slots__ = ()

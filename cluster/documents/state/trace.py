@@ -53,7 +53,8 @@ def trace_of(changes: list[Changes], field: str) -> Trace:
 class Trace:
     """A tree of the paths that were written inside one value, with the original contents of each.
 
-    old: a snapshot from when the value was first replaced or removed, or _KEPT or _ABSENT. Later writes are ignored.
+    old: a snapshot of the value from just before it was first replaced or removed; later writes do not change it. It is _KEPT
+    if the value was not replaced, and _ABSENT if the value did not exist originally.
     parts: the traces of members by name, or of elements by original position.
     removed: the sequence numbers of the original keys that were removed, even if they were added again.
     pieces: the piece table of an array or a text whose elements have moved.

@@ -77,6 +77,8 @@ def check_encodable(text: str) -> None:
 class StateType:
     """The validator and codec for one type that a document can declare.
 
+    A value has three forms: the Python form that handlers use, the plain form that is stored, and the JSON form for clients.
+
     name: the type as the author would write it.
     leaf: whether the values are immutable.
     exact: whether equal values are indistinguishable, so that writing an equal value changes nothing.
@@ -84,7 +86,7 @@ class StateType:
     plain_is_value: whether the plain form equals the Python form, so that no conversion is needed.
     plain_is_json: whether the JSON form equals the plain form.
     is_key: whether the values can be keys. If so, the type is a KeyType.
-    flat: whether the values are nodes that contain only immutable values.
+    flat: whether the values are mutable containers (`Node`) that contain only immutable values.
     """
 
     __slots__ = ("__weakref__", "name")
@@ -171,7 +173,10 @@ class StateType:
 
 
 class KeyType(StateType):
-    """A state type whose values can be dict or table keys. A key's wire key is its JSON member name and its path step."""
+    """A state type whose values can be dict or table keys.
+
+    Each key has a string encoding, its wire key, which serves as its member name in JSON and as its component in a path.
+    """
 
     __slots__ = ()
     is_key = True

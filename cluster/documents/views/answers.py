@@ -40,8 +40,8 @@ class AnswerRedactor:
 
     hides_text: whether the class has a `Text` that some viewer may not see.
     tallies: the tallies with `add=` that some viewer may not see.
-    records: the hidden fields of each record type, keyed by the set of all its field names. Empty after format 1, where a
-    refusal drops these fields before it is stored.
+    records: the hidden fields of each record type, keyed by the set of all its field names. It is used only for bundle format
+    1. In later formats it is empty, because these fields are removed from a refusal before the refusal is stored.
     """
 
     hides_text: bool = False

@@ -81,7 +81,7 @@ class Evaluator:
     document: the object that document code sees as `self`.
     computed: whether the view has members other than public fields.
     per_viewer: whether each viewer has a separate view.
-    policies: otherwise, the policies whose results partition viewers into visibility classes.
+    policies: if `per_viewer` is false, the policies whose results partition viewers into groups that see the same data.
     revision: incremented on every state change.
     rights_revision: incremented when the result of a gate or policy may have changed.
     failures: failed reads to report to operators, oldest first.

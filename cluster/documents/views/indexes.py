@@ -49,10 +49,10 @@ _KEY: Final = StrType("str")
 
 
 class Question(Struct, omit_defaults=True, forbid_unknown_fields=True):
-    """A query for one page of an index. Values are JSON values, or JSON strings that encode them, as in URLs.
+    """A query for one page of an aggregate's index. Values are JSON values, or JSON strings that encode them, as in URLs.
 
-    where: the required values of the leading fields.
-    start, stop: the inclusive lower bound and exclusive upper bound of the next field.
+    where: the required values of the index's leading sort fields.
+    start, stop: the inclusive lower bound and exclusive upper bound of the sort field that follows those in `where`.
     reverse: whether to sort in descending order.
     after: the `next` token of the previous page.
     """
@@ -109,7 +109,9 @@ class Range(NamedTuple):
 
 
 class Reach(NamedTuple):
-    """The key range of an index in which inserting or removing a row can change a page, from `low` up to but excluding `high`.
+    """The key range of an index in which inserting or removing a row can change one page of a query's result.
+
+    It extends from `low` (inclusive) to `high` (exclusive).
 
     first: the key prefix that all rows in the range share.
     """

@@ -36,7 +36,10 @@ Fields = Mapping[str, Any]
 
 
 class Amount:
-    """The arithmetic of an integer sum over documents. Each document contributes 1, or the value of the field `by`."""
+    """The arithmetic of an integer sum over documents.
+
+    Each document contributes the value of its exported field `by`, or 1 if the sum only counts documents.
+    """
 
     __slots__ = ("_by",)
 
@@ -134,7 +137,7 @@ class Measure(ABC):
 
 
 class Sum(Measure):
-    """A measure that counts documents or sums one of their fields."""
+    """A measure (a statistic of an aggregate) that counts documents or sums one of their fields."""
 
     __slots__ = ("_amount", "_sum")
 
@@ -153,9 +156,9 @@ class Sum(Measure):
 
 
 class Group(Measure):
-    """A measure that computes a sum for each value of a field.
+    """A measure (a statistic of an aggregate) that groups documents by the value of a field, and computes a sum per group.
 
-    Beyond GROUPS_MAX groups, it has no result until it is rebuilt.
+    Once there are more than GROUPS_MAX groups, it has no result until it is rebuilt.
     """
 
     __slots__ = ("_amount", "_by", "_documents", "_sums")
@@ -257,7 +260,7 @@ class Top(Measure):
 
 
 class Extreme(Top):
-    """A measure that finds the maximum or minimum of a field."""
+    """A measure (a statistic of an aggregate) that finds the maximum or minimum of a field."""
 
     __slots__ = ()
 

@@ -29,10 +29,10 @@ ABSENT: Final = object()
 
 
 class Source(Protocol):
-    """The per-class definition of one computed member of a document's view.
+    """The definition of one computed member of a view. All documents of the same class share it.
 
     per_viewer: whether each viewer has a separate value.
-    policies: the policies that partition viewers into visibility classes.
+    policies: the policies that partition viewers into groups that see the same data.
     """
 
     name: str

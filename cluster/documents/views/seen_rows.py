@@ -42,9 +42,9 @@ class SeenRows:
     """The cached set of rows in one table that one viewer may see.
 
     rows: the visible rows, in table order if the table has a window.
-    asked: the fields that the policy has read, other than the row.
-    counted: the size that `Viewers` has accounted for this object.
-    was_costly: whether a pass has taken more than one slice.
+    asked: the document fields that the row policy has read in addition to the row itself.
+    counted: the size that this object currently contributes to the total size of the `Viewers` cache.
+    was_costly: whether running the policy over the table has ever taken more than one slice of work.
     """
 
     __slots__ = (

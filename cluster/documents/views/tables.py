@@ -117,7 +117,7 @@ class TablePart:
     """The current content of a table, as one viewer or class of viewers sees it.
 
     present: whether the table is visible at all.
-    asked: the fields that the row policy has read, other than the row.
+    asked: the document fields that the row policy has read in addition to the row itself.
     seen: the rows that the viewer may see, or None without a row policy.
     shown: the shown rows, in order. The values are their JSON forms if rows are redacted, otherwise None.
     """

@@ -32,7 +32,8 @@ class WantedRows:
 
     count: the maximum number of rows.
     forward: whether to count from older to newer rows.
-    beside: the candidate anchor rows. None if only the newest rows are requested, which needs no search.
+    beside: the names of rows at which the range may start; the first one that the viewer can see is used. None if only the
+    newest rows are requested, which needs no search.
     """
 
     count: int

@@ -24,7 +24,10 @@ class _Answered(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ResponseType(StateType):
-    """The result type of a guest's HTTP handler that declares none, and so returns a complete response."""
+    """The result type of a WebAssembly guest's HTTP handler that declares no result type.
+
+    Such a handler returns a complete HTTP response.
+    """
 
     __slots__ = ()
 

@@ -68,7 +68,7 @@ class Function(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class Handler(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A manifest entry for a write handler.
 
-    ids: the number of new ids that it receives.
+    ids: the number of freshly generated ids that the host passes to each call.
     """
 
     ids: int = 0
@@ -124,7 +124,7 @@ class Export(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
 class Link(Struct, frozen=True, forbid_unknown_fields=True):
     """A manifest entry for a subscription to the export of other documents. The program computes their keys.
 
-    space: their space, or empty for the document's own class.
+    space: the space of the linked documents, or empty if they have the same class as the linking document.
     value: the type of the export, if it belongs to another class.
     many: whether the link has several keys.
     told: whether a handler is called for each update.
@@ -235,7 +235,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
 
     document: the name of the class.
     module: the module's file, in the manifest's directory.
-    listing: the condition for listing all documents.
+    listing: the condition that a principal must meet to list the documents of this type.
     page: the public page in `static/`.
     space: the space in which other documents address this type, if it differs from the class name.
     """

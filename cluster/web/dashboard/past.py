@@ -31,10 +31,10 @@ CAUSES_SHOWN_MAX: Final = 50
 
 
 class Past:
-    """A cached copy of one document's history, which can be replayed to any step.
+    """A cached copy of one document's history, which can be replayed up to any command.
 
     ask: calls a node that has a replica of the document.
-    why_not: the reason why the history cannot be replayed, in which case only recent commands are cached; otherwise empty.
+    why_not: the reason why the history cannot be replayed, or empty if it can. If it cannot, only recent commands are cached.
     """
 
     def __init__(self, target: DocumentId, ask: Ask, exported: Row, why_not: str = "") -> None:

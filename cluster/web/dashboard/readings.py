@@ -51,7 +51,7 @@ class _Counted:
 class Readings:
     """A poller that collects a cluster's status and metrics for the dashboard.
 
-    places: returns the seed gateways. It is called every round, because those of a local cluster can change.
+    places: returns the seed gateways. It is called every round, because the gateways of a local cluster can change.
     local: the node processes, if the cluster runs on this machine.
     changed: called when new data is available.
     looking: returns whether any browser has the dashboard open.

@@ -76,7 +76,7 @@ class DashboardServer:
 
     places: returns the cluster's gateways; called every polling round.
     local: the node processes, if the cluster runs on this machine.
-    key: the secret that callers must present; empty if every local user has full access to the cluster anyway.
+    key: the secret that clients must present; empty if every local user has full access to the cluster anyway.
     actions: the changes that the UI may make; None for a read-only dashboard.
     """
 

@@ -33,7 +33,7 @@ KINDS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """One time interval on the report's timeline.
+    """One time interval in the time chart of a live chaos run's report.
 
     kind: a key of `KINDS`, and a CSS class in static/report.css.
     told: the description, shown as a tooltip or label.
@@ -48,7 +48,7 @@ class Bar:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One labelled row of the report's timeline, with bars in time order in one or more lanes.
+    """One labelled row in the time chart of a live chaos run's report. Its bars are in time order, in one or more lanes.
 
     note: secondary text after the name.
     named: whether each bar's description is shown as a label.

@@ -35,7 +35,7 @@ def end_of(call: LiveCall) -> str:
 
 
 class Pause(NamedTuple):
-    """An interval in which no actor received a response from the document."""
+    """An interval of a live chaos run in which no actor (simulated user) received a response from the document."""
 
     began_s: float
     ended_s: float
