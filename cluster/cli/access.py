@@ -55,9 +55,10 @@ def role_text(grant: Any) -> str:
 def grant(cluster: Cluster, principal: PrincipalName, role: RoleName, reason: Reason = "") -> None:
     """Grant a role to a user. Users without a role can only access documents, subject to each document's policies.
 
-    An owner can deploy code to a space. Python code runs in the node processes, which hold the cluster's secrets, so it
-    effectively has operator privileges. WebAssembly code can access only its own documents. To allow only WebAssembly, run
-    `moot space settings SPACE --set code=wasm`.
+    An owner can deploy code to a space. Python code runs in the node processes, which hold the cluster's secrets, so an owner
+    who can deploy Python can do anything that an operator can. To allow only WebAssembly, run `moot space settings SPACE --set
+    code=wasm` before the first deployment. WebAssembly runs in a sandbox, which is defense in depth and not a guaranteed
+    boundary against a hostile author (see "Trust in document code" in docs/security.md).
 
     Exit codes: 0 granted, or already granted. 2 invalid usage. 3 no node is reachable. 4 rejected.
 

@@ -34,7 +34,7 @@ def add(
         bool,
         typer.Option(
             "--anonymous",
-            help="Allow requests without a token for pages of --spaces. Without --spaces, require a token again.",
+            help="Allow HTTP requests without a token in --spaces. Without --spaces, turn anonymous access off.",
         ),
     ] = False,
     issuer: Annotated[
@@ -60,7 +60,7 @@ def add(
         Path | None,
         typer.Option(
             "--ca",
-            help="CA certificate of the issuer, if it uses a private CA. The cluster's CA goes before the command: moot"
+            help="CA certificate of the issuer, if it uses a private CA. To pass the cluster's CA, use: moot"
             " --ca FILE authority add.",
             metavar="FILE.pem",
         ),
@@ -97,7 +97,8 @@ def add(
     access grant`.
 
     With --issuer, users log in at an OpenID Connect provider such as Firebase, Auth0, Keycloak or Supabase, and present its
-    tokens. Their name is their ID at the provider. To change the other options, add the same issuer again.
+    tokens. A user's name is their ID at the provider. To change the authority's other options later, run the command again with
+    the same NAME and --issuer.
 
     With --client-id, pages that the cluster serves can call client.login(). Register https://NODE/-/login as a redirect URI at
     the issuer.
@@ -162,8 +163,9 @@ def remove(
 ) -> None:
     """Remove an authority. The cluster stops accepting its users' tokens and closes their connections.
 
-    The users also lose their roles. Documents keep what they wrote under their names, so the authority's name can never be
-    assigned to a different issuer. If you add the same issuer again, its unexpired tokens become valid again.
+    The users also lose their roles. Documents still refer to the users by name. The authority's name can therefore never be
+    assigned to a different issuer, whose users would inherit that data. If you add the same issuer again, its unexpired tokens
+    become valid again.
 
     Operators who are locked out can regain access on a node's machine with `moot --node-data DIR`.
 

@@ -113,7 +113,9 @@ def restore(
     latest: Annotated[
         bool,
         typer.Option(
-            "--latest", help="Restore each shard to its last entry. Messages between documents may be lost or duplicated."
+            "--latest",
+            help="Restore each shard to its last entry, not to a consistent cut. Messages between documents may be lost or "
+            "duplicated.",
         ),
     ] = False,
     before_gaps: Annotated[
@@ -132,11 +134,12 @@ def restore(
 ) -> None:
     """Restore a cluster from its archive into the data directory of a single new node.
 
-    Start that node, then join other nodes to it. It has all documents, sessions, spaces with their code, and roles. Nodes may
-    reuse old names. The restored cluster has a new ID and never writes to the old cluster's archive.
+    The new node has all documents, sessions and roles, and all spaces with their code. Start it, and then join other nodes to
+    it. Nodes may reuse old names. The restored cluster has a new ID and never writes to the old cluster's archive.
 
-    Shards are restored to the latest consistent cut: no document has received a message that its sender has not sent, or a
-    response that its target has not given. The command reports what this omits.
+    Shards are archived independently, so their logs end at different times. They are restored to the latest consistent cut: a
+    point at which every message or response that a document has received has also been sent by the other document. The command
+    reports what lies after the cut and is therefore omitted.
 
     Use --at for point-in-time recovery, for example to a time before a bad deployment.
 
@@ -210,7 +213,8 @@ def release(
     """Resume alarms and asks after a restore.
 
     Overdue alarms fire first, in order of their due times. They are rate-limited because their handlers may contact users and
-    external systems. A recurring alarm fires only once. To change the rate, run the command again.
+    external systems. A recurring alarm that missed several occurrences fires only once for all of them. To change the rate, run
+    the command again.
 
     Exit codes: 0 released. 3 no node is reachable. 4 this cluster was not restored. 5 outcome unknown: check `moot status`.
 

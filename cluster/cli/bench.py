@@ -57,9 +57,11 @@ def send(
 ) -> None:
     """Measure write throughput, latency and CPU time per message.
 
-    Messages are 100 bytes and fsync is enabled. `session` is the pipelined, batching stream, and `unary` makes one call per
-    message; both use the Python client. h2load calls etcd through its gRPC API, and calls Moot (`calls`) and a bare grpc.aio
-    echo server (`echo`) in the same way. Debian packages: etcd-server, nghttp2-client.
+    Messages are 100 bytes and fsync is enabled. Two variants use the Python client: `session` pipelines and batches messages on
+    one stream, and `unary` makes one call per message.
+
+    With --against etcd, the load generator h2load makes unary gRPC calls to etcd, to Moot (shown as `calls`) and to a bare
+    grpc.aio echo server (shown as `echo`). This needs the Debian packages etcd-server and nghttp2-client.
 
     Exit codes: 0 success. 1 a run failed. 2 invalid usage, or a program is missing.
 
@@ -207,7 +209,8 @@ def runaways(
 ) -> Exit:
     """Measure how long runaway handlers, views and policies delay another document on the same shard.
 
-    Three nodes run with the default limits but without step metering, so only their CPU and memory guard stops a runaway.
+    Three nodes run with the default limits but without step metering, so only the limits on CPU time and memory stop runaway
+    code.
 
     Exit codes: 0 the longest delay was at most 2 s. 1 it was longer, a node exited, or a shard halted. 2 invalid usage.
 
@@ -275,8 +278,8 @@ def watch(
     """Measure the cost and latency of streaming changes to pages that watch documents.
 
     A delta is one change sent to one page. Its latency runs from the write call to the page's socket. On a busy machine much of
-    that is run-queue delay, so latency is also shown without it. Stuck pages, which never read, receive large changes and keep
-    requesting more.
+    that is run-queue delay, so latency is also shown without it. The benchmark also adds stuck pages (--stuck), which keep
+    requesting large changes but never read from their sockets.
 
     Exit codes: 0 success. 1 a run failed. 2 invalid usage.
 
@@ -497,18 +500,18 @@ def query(
 def grow(
     documents: Annotated[
         int,
-        typer.Option("--documents", help="Final number of documents. Earlier steps use 1% and 10% of it.", min=1),
+        typer.Option("--documents", help="Final number of documents. Earlier stages use 1% and 10% of it.", min=1),
     ] = 1_000_000,
     shards: Annotated[int, typer.Option("--shards", help="Number of shards.", min=1, max=SHARDS_MAX)] = 64,
     active: Annotated[
-        int, typer.Option("--active", help="Number of documents to write to after each step.", min=1, max=10_000)
+        int, typer.Option("--active", help="Number of documents to write to after each stage.", min=1, max=10_000)
     ] = 1_000,
     seconds: Seconds = 5.0,
     create_seconds: Annotated[
         float,
         typer.Option(
             "--create-seconds",
-            help="Time limit for creating documents, in seconds. If it is reached, the last step has fewer documents.",
+            help="Time limit for creating documents, in seconds. If it is reached, the last stage has fewer documents.",
             min=1,
         ),
     ] = 900.0,
@@ -516,9 +519,9 @@ def grow(
 ) -> None:
     """Measure how costs scale with the number of documents when only a few are active.
 
-    The benchmark measures memory, disk usage, restart time, join time and write performance on three nodes. After each step it
-    writes to the same active documents, kills (kill -9) and restarts a node, and has a new node join, receive one replica and
-    leave. Shards are not split during the run.
+    The benchmark measures memory, disk usage, restart time, join time and write performance on three nodes. It creates the
+    documents in three stages. After each stage, it writes to the same active documents, kills (kill -9) and restarts a node,
+    and has a new node join, receive one replica and leave. Shards are not split during the run.
 
     Exit codes: 0 success. 1 a run failed. 2 invalid usage, or the disk is too small.
 
@@ -657,11 +660,11 @@ def crowd(
 ) -> Exit:
     """Measure the cost of serving many users from one client process.
 
-    The users first have one connection each, then one stream each on a shared client, and then share one stream. In each round,
-    all users send simultaneously. `ulimit -n` must exceed the number of users.
+    The benchmark compares three setups: one connection per user, one stream per user on a shared connection, and one stream
+    that all users share. In each round, all users send simultaneously. `ulimit -n` must exceed the number of users.
 
-    With --overload, the users share one stream and send once. Then 200 users send messages that take 10 ms each, first at the
-    cluster's capacity and then at three times that rate. A round takes about a minute.
+    With --overload, the users share one stream, and each sends one message. Then 200 users send messages that take 10 ms each,
+    first at the cluster's capacity and then at three times that rate. A round takes about a minute.
 
     Exit codes: 0 every message got a response. 1 a run failed, or some messages got no response or had an unknown outcome.
 
@@ -831,7 +834,7 @@ def steps(
     Each handler repeats one operation until it exhausts the default step budget. Times are process CPU time and include the
     rollback.
 
-    Exit codes: 0 success. 2 no operation contains the text.
+    Exit codes: 0 success. 2 no operation matches --only.
 
     Example: moot bench steps --only self.rows
     """

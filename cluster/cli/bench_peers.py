@@ -39,10 +39,11 @@ def peers(
     """Compare Moot with workerd (Durable Objects), Restate, etcd, Redis and NATS on this machine.
 
     The `add` workload increments one counter, and each response must be the next value. The `order` workload decrements a stock
-    and shows the order on a customer's page, on systems whose objects support that. Systems are idle while another is measured.
+    and shows the order on a customer's page, on systems whose objects support that. While one system is measured, the others
+    are idle.
 
     Missing programs (about 500 MB) are installed into a directory with npm, micromamba and apt-get. If that fails, the table
-    shows why. Moot and etcd are also called through the same gRPC client, whose CPU time limits both at high concurrency.
+    shows why. Moot and etcd are also called through the same gRPC client, which is the bottleneck for both at high concurrency.
 
     Exit codes: 0 success. 1 nothing was measured, a system failed, or its counter skipped or repeated a value. 2 invalid usage.
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 Jobs = Annotated[int, typer.Option("--jobs", help="Number of parallel processes.", min=1, max=256)]
 Disasters = Annotated[
-    bool, typer.Option("--disasters", help="Run the disaster suite, in which a simulated operator performs repairs.")
+    bool, typer.Option("--disasters", help="Run the disaster suite, in which a simulated operator recovers the cluster.")
 ]
 Privacy = Annotated[
     bool,
@@ -43,7 +43,12 @@ def sim(
     seeds: Annotated[int, typer.Option("--seeds", help="Number of seeds.", min=1)] = 50,
     first: Annotated[int, typer.Option("--first", help="First seed.", min=0)] = 1,
     seed: Annotated[int | None, typer.Option("--seed", help="Single seed to run, with all its events printed.")] = None,
-    only: Annotated[str, typer.Option("--only", help="Parts of the run to keep. Requires FILE::CLASS and --seed.")] = "",
+    only: Annotated[
+        str,
+        typer.Option(
+            "--only", help="Faults and actions to keep, as printed for a shrunk run. Requires FILE::CLASS and --seed."
+        ),
+    ] = "",
     debug: Annotated[
         bool, typer.Option("--pdb", help="Open the debugger at the failing check. Requires FILE::CLASS and --seed.")
     ] = False,
@@ -62,14 +67,15 @@ def sim(
     up to date, and replicas must be identical. The same seed on the same commit always produces the same run.
 
     With --disasters, a majority or the whole cluster is destroyed, a command halts replicas, or the archive is replaced. A
-    simulated operator follows the advice of `moot status`, and no repair may lose more data than it announces. --episode runs
-    one short, scripted disaster instead of random ones.
+    simulated operator follows the advice of `moot status`, and no recovery command may lose more data than it announces.
+    --episode runs one short, scripted disaster instead of random ones.
 
     With --privacy, each seed runs twice with different hidden values, and a viewer must receive identical bytes. Together, the
-    seeds must cover every scripted action in every circumstance, which takes at least five seeds.
+    seeds must cover every scripted action in every circumstance of the viewer, such as watching live, being out of flow-control
+    credit or resuming. This takes at least five seeds.
 
-    With FILE::CLASS, the users and checks come from a chaos test of your own document. A failure is shrunk to the faults and
-    steps that it needs, and the command that reproduces it is printed.
+    With FILE::CLASS, the users and checks come from a chaos test of your own document. A failing run is shrunk to the faults
+    and user actions that are needed to reproduce the failure, and the command that reproduces it is printed.
 
     Exit codes: 0 all checks passed. 1 a seed failed (the command to reproduce it is printed), or --privacy missed a
     circumstance. 2 no such test or episode.

@@ -37,9 +37,9 @@ def days(
     """Check that writes stay available during routine cluster operations.
 
     In each scenario (--story), the cluster grows and shrinks, loses a node or a zone, or undergoes a rolling restart while
-    clients write. No write may be lost, duplicated or reordered. Each seed is simulated twice: with the scenario alone, and
-    with all other simulator faults added. The command prints how long writes were unavailable, and the fraction of 100 ms
-    windows with an acknowledged write.
+    clients write. No write may be lost, duplicated or reordered. Each seed is simulated twice: once with the scenario alone,
+    and once with the simulator's random faults added. The command prints how long writes were unavailable, and the fraction of
+    100 ms intervals with an acknowledged write.
 
     --live runs the scenarios on real nodes, which takes a minute or two.
 

@@ -23,22 +23,22 @@ def drill(
             help="Disasters to rehearse: halt, archive, majority or everything. Default: all.", metavar="[DISASTER]..."
         ),
     ] = None,
-    manual: Annotated[bool, typer.Option("--manual", help="Run the repair commands yourself in another terminal.")] = False,
-    timeout: Annotated[float, typer.Option("--timeout", help="Time to wait for each repair, in seconds.", min=1)] = 300,
+    manual: Annotated[bool, typer.Option("--manual", help="Run the recovery commands yourself in another terminal.")] = False,
+    timeout: Annotated[float, typer.Option("--timeout", help="Time to wait for each recovery, in seconds.", min=1)] = 300,
 ) -> Exit:
     """Rehearse disaster recovery on a throwaway cluster.
 
     The drill starts three nodes with an archive in a temporary directory, and writes to every shard. For each disaster, it
-    shows `moot status` and runs the repair. Afterwards, every shard must accept commands, and acknowledged commands may be
-    missing only if the repair announced it and the epoch increased. No other cluster is affected. The disasters run in this
-    order:
+    shows `moot status` and runs the recovery procedure. Afterwards, every shard must accept commands. An acknowledged command
+    may be missing only if the procedure announced the loss and the document's epoch increased. No other cluster is affected.
+    The disasters run in this order:
 
     - halt: a command crashes every node that applies it.
     - archive: the archive is emptied.
     - majority: two of the three nodes are lost with their disks.
     - everything: all nodes are lost with their disks.
 
-    Exit codes: 0 every repair was verified. 1 a repair failed or timed out. 2 invalid usage.
+    Exit codes: 0 every recovery was verified. 1 a recovery failed or timed out. 2 invalid usage.
 
     Example: moot chaos drill majority --manual
     """

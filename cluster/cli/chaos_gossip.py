@@ -62,7 +62,9 @@ def gossip(
     join: Annotated[bool, typer.Option("--join", help="Start with nodes that know only three seed nodes.")] = False,
     modelled: Annotated[
         int,
-        typer.Option("--modelled", help="Simulate a single real node with this many passive peers instead.", min=0, max=16_000),
+        typer.Option(
+            "--modelled", help="Run the real protocol on only one node, among this many simplified peers.", min=0, max=16_000
+        ),
     ] = 0,
     seed: Annotated[int, typer.Option("--seed", help="First seed.", min=0)] = 1,
     seeds: Annotated[int, typer.Option("--seeds", help="Number of runs.", min=1)] = 1,
@@ -73,9 +75,9 @@ def gossip(
     one direction. In the third, 1% of the nodes crash simultaneously. In the fourth, which runs only with up to 128 nodes, the
     network is partitioned in half for a minute.
 
-    All nodes must detect the crashes, no live node may be declared dead before the partition, and all nodes must see each other
-    after it heals. The same seed always produces the same run. 100 nodes take about ten seconds, and 1,000 nodes a minute or
-    two.
+    All nodes must detect the crashes, no live node may be declared dead before the partition, and all nodes must consider each
+    other alive after the partition heals. The same seed always produces the same run. 100 nodes take about ten seconds, and
+    1,000 nodes a minute or two.
 
     Exit codes: 0 all targets were met. 1 one was missed.
 

@@ -34,9 +34,9 @@ def privacy(
     """Check that viewers cannot distinguish hidden values.
 
     The command generates document classes that cover all pairs of four dimensions: where a secret is stored, the rule that
-    hides it, how the rule is written, and the path by which it could leak. It runs each class through scripted episodes. Every
-    episode runs twice with different hidden values, and a viewer must receive identical bytes. A full run takes about ten
-    minutes, and --quick half a minute.
+    hides it, how the rule is written, and the path by which it could leak. It runs each class through scripted sequences of
+    commands, called episodes. Every episode runs twice with different hidden values, and a viewer must receive identical bytes.
+    A full run takes about ten minutes, and --quick half a minute.
 
     Exit codes: 0 no case failed. 1 one failed, or a pair was never reached. 2 no such case.
 

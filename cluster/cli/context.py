@@ -43,8 +43,8 @@ def add(
 ) -> None:
     """Save a cluster connection under a name, replacing any context with that name.
 
-    Usually you pass a context file from an operator with --from. The other options override parts of that file, or replace it
-    entirely. Contexts are stored in ~/.config/moot, readable only by you.
+    Usually you pass a context file from an operator with --from. The other options override parts of that file. Without --from,
+    they define the whole context. Contexts are stored in ~/.config/moot, readable only by you.
 
     Exit codes: 0 saved. 2 invalid usage or file.
 

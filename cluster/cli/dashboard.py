@@ -41,8 +41,8 @@ def dashboard(
     """Serve a web dashboard of a cluster's problems, nodes, shards, rates and documents.
 
     The dashboard runs until Ctrl-C and is reachable only from this machine. It acts with your permissions; for example, an
-    observer sees no documents. For a secure cluster, the URL contains an access key, so do not share it. Every action runs a
-    `moot` command, which the page shows.
+    observer sees no documents. For a secure cluster, the URL contains an access key, so do not share it. Every action in the
+    dashboard runs a `moot` command, and the page shows that command.
 
     Exit codes: 0 normal exit. 2 the port is in use, or no such cluster.
 

@@ -43,11 +43,11 @@ def demo(
 ) -> Exit:
     """Start a cluster, kill leaders while a client writes, and verify that no write is lost.
 
-    A client replays a recorded editing trace into one document. Each transaction of the trace is one message, and messages are
-    sent in order with hundreds in flight. A second client watches from the start and applies only patches. The document's
-    leader is killed (SIGKILL) at a random point in the first third and again in the last third. At the end, every node must
-    have the same checkpoint and history, with each message exactly once and in order. Then all nodes are killed simultaneously,
-    restarted and checked again. The demo uses a temporary directory and deletes it.
+    A client replays a recorded editing trace into one document. Each edit (transaction) in the trace is one message, and
+    messages are sent in order with hundreds in flight. A second client watches from the start and applies only patches. The
+    document's leader is killed (SIGKILL) at a random point in the first third of the trace, and again in the last third. At the
+    end, every node must have the same checkpoint and history, with each message exactly once and in order. Then all nodes are
+    killed simultaneously, restarted and checked again. The demo uses a temporary directory and deletes it.
 
     A trace with two authors (kind "concurrent") is replayed by two concurrent clients, and the leader is killed once. Both
     clients and all nodes must converge on the same text, with each character exactly once.

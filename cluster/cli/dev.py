@@ -32,14 +32,14 @@ def dev(
 ) -> Exit:
     """Run a document type in a local development server with live reload.
 
-    The page shows a document as several principals see it, along with its earlier states. When you save a file, the documents
-    are upgraded in place; if that fails, the page and the terminal show why. Every document class in the package, or in the
-    file and the modules that it imports, can be selected on the page.
+    The server provides a web page that shows a document as several principals see it, along with its earlier states. When you
+    save a file, the documents are upgraded in place; if that fails, the page and the terminal show why. The page lets you
+    select any document class in PATH, including those in modules that a file imports.
 
     The page is reachable only from this machine. Its URL selects the principals and the document:
-    ?as=alice&as=ben&as=eve&key=lobby. The first form creates the document. Handler output appears in the terminal, and @worker
-    functions in the directory answer asks. Documents are kept in memory, and are lost on exit (Ctrl-C) or when stuck code
-    forces the server to restart.
+    ?as=alice&as=ben&as=eve&key=lobby. Submit the first form on the page to create the document. Handler output appears in the
+    terminal, and @worker functions in the directory answer asks. Documents are kept in memory, and are lost on exit (Ctrl-C) or
+    when the server restarts because a handler does not return.
 
     Exit codes: 0 normal exit, or the code is valid (--check). 2 the file cannot be read, or the port is in use. 4 the code is
     rejected (--check).

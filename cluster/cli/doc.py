@@ -194,7 +194,7 @@ def watch(
     who: Who = "",
     count: Annotated[int, typer.Option("--count", help="Number of changes after which to exit; 0 for no limit.", min=0)] = 0,
     resume_after: Annotated[
-        str, typer.Option("--after", help="Position (EPOCH.INDEX) to resume after. Uses patches if they are still retained.")
+        str, typer.Option("--after", help="Position (EPOCH.INDEX) to resume after. If it is too old, the full view is printed.")
     ] = "",
 ) -> None:
     """Stream the changes to a document until Ctrl-C.

@@ -17,8 +17,9 @@ _COLORS = {"healed": "green", "healing": "yellow", "waiting": "yellow", "frozen"
 def divergences(cluster: Cluster) -> Exit:
     """List documents whose replicas have diverged.
 
-    For each document, the command shows the first command and field that differ, the nodes on each side, and the state of the
-    repair. Each node keeps its 100 most recent reports. A document that is frozen or waiting for voters rejects commands.
+    For each document, the command shows the first command and field that differ, the groups of nodes that agree with each
+    other, and whether the divergence has been healed. Each node keeps its 100 most recent reports. A document rejects commands
+    while it is frozen, and while too few voters have responded to determine the majority.
 
     Exit codes: 0 there are none, or all are healed. 1 some are not healed. 3 no node is reachable.
 

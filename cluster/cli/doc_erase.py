@@ -28,7 +28,7 @@ def erase(
 
     With --history, only the history is erased. The document keeps running, and clients stay connected.
 
-    A deleted document still has a history, so erase it as well.
+    `moot doc delete` keeps a document's history. To remove that history, run this command on the deleted document.
 
     Exit codes: 0 success. 2 invalid usage. 3 no node is reachable. 4 rejected, nothing changed: the document never existed, or
     its replicas have diverged. 5 outcome unknown: retry.

@@ -30,9 +30,9 @@ def flows(
 ) -> Exit:
     """Show where each flow of a document is waiting, since when, and for what.
 
-    If the segment after an await fails, it is retried later; `moot space errors` shows the failing line. --stop terminates a
-    flow and its child flows. No document code runs, so the flow cannot clean up. Answers that it has not consumed are returned
-    to their workers, which undo them.
+    A segment is the part of a flow between two awaits. If a segment fails, it is retried later; `moot space errors` shows the
+    failing line. --stop terminates a flow and its child flows. No document code runs, so the flow cannot clean up. If the flow
+    has received answers that it has not used, they are returned to the workers, which can reverse their side effects.
 
     Exit codes: 0 success. 1 a segment has failed. 2 invalid usage. 3 no node is reachable. 4 no such document or flow. 5
     outcome of --stop unknown: list the flows again.

@@ -31,12 +31,13 @@ def fork(
 ) -> None:
     """Copy an earlier state of a document into a file or a new document.
 
-    With --output, the file contains the history up to that position. Tests can resume from it with
-    `Document.simulate(history=FILE)`, and replay, show, diff, why and audit can read it. With --as, the file contains no
-    commands, only the state that the principal could see: hidden fields have their default values.
+    With --output, the file contains the history up to the index --at. Tests can resume from the file with
+    `Document.simulate(history=FILE)`, and the `moot doc` commands replay, show, diff, why and audit can read it. With --as, the
+    file contains no commands, only the state that the principal could see: hidden fields have their default values.
 
-    With --to, a single logged command creates a new document with that state. The constructor and the gate do not run, and no
-    alarms or asks are armed. The code must already have been deployed to the target space.
+    With --to, a single logged command creates a new document with that state. The constructor and the gate do not run, pending
+    alarms do not fire, and open asks are not dispatched. The document's code must already have been deployed to the target
+    space.
 
     Exit codes: 0 success. 2 no such position, or the gate denied the principal. 3 no node is reachable. 4 no such document, or
     the target already exists.

@@ -55,8 +55,8 @@ Source = Annotated[str, typer.Argument(help="SPACE/KEY, or a file written by `mo
 def inspect(cluster: Cluster, document: Address) -> Exit:
     """Compare the replicas of a document.
 
-    The command shows each replica's position, checkpoint hash and hash chain. Replicas at the same position must have identical
-    checkpoints.
+    The command shows each replica's position, checkpoint hash and hash chain (a running hash over the results of the document's
+    commands). Replicas at the same position must have identical checkpoints.
 
     Exit codes: 0 replicas at the same position are equal. 1 they differ, or no replica has the document. 3 no node is
     reachable.
@@ -218,8 +218,8 @@ def history_of(source: str, cluster: Cluster, back_to: tuple[int, int] | None = 
 def replay(cluster: Cluster, source: Source) -> Exit:
     """Replay the history of a document locally, and compare the results with the recorded ones.
 
-    The command compares every outcome, every response, and the hash chain over all writes. It prints the traceback of each
-    failed command, even if the nodes no longer have it. Replaying a file requires no cluster.
+    The replay compares the outcome and the response of every command, and a running hash of all state changes. It prints the
+    traceback of each failed command, even if the nodes no longer have that traceback. Replaying a file requires no cluster.
 
     Exit codes: 0 everything is equal. 1 something differs. 2 the history cannot be replayed. 3 no node is reachable. 4 no such
     document.

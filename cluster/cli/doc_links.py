@@ -15,10 +15,11 @@ from cluster.overview.links import LinkStatus, links_of
 def links(cluster: Cluster, document: Address) -> Exit:
     """Show the links of a document.
 
-    For each source, the command shows the document's copy of the exported value and the source position that it came from. If
-    the copy is out of date or the source cannot update it, the command shows why.
+    For each link, the command shows the source document, this document's copy of the source's export, and the source's position
+    when it exported that value. If the copy is out of date or can no longer be updated, the command shows why.
 
-    Exit codes: 0 all links are up to date. 1 a value is missing, stale or frozen. 3 no node is reachable. 4 no such document.
+    Exit codes: 0 all links are up to date. 1 a value is missing or stale, or its source is frozen. 3 no node is reachable. 4 no
+    such document.
 
     Example: moot doc links chat/lobby
     """

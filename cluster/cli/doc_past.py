@@ -47,7 +47,7 @@ def principal_named(name: str | None) -> Principal | None:
 def show(
     cluster: Cluster,
     source: Source,
-    index: Annotated[int, typer.Option("--at", help="Index; 0 for the latest.", min=0)] = 0,
+    index: Annotated[int, typer.Option("--at", help="Index in the document's history; 0 for the latest.", min=0)] = 0,
     viewer: Viewer = None,
     epoch: Epoch = 0,
 ) -> None:
@@ -168,12 +168,12 @@ def audit_(
     """Check that a secret never leaked to a principal.
 
     The audit alters the command that contains the secret, replays the history, and compares the views, events and responses
-    that the principal received. If they are byte-identical at every position, they cannot contain the secret. Alarms fire
-    during the replay if they are set at that point. Computed views are listed, because they can read private fields and reveal
-    data on purpose.
+    that the principal received. If these are byte-identical to the originals at every position, they do not depend on the
+    altered values. The replay fires the alarms that the altered state sets, which may differ from the original ones. The audit
+    also lists the document's computed views for you to review, because they can read private fields and reveal data on purpose.
 
-    Exit codes: 0 no difference. 1 a difference was found (the first is shown). 2 the command has nothing to alter. 3 no node is
-    reachable. 4 no such document.
+    Exit codes: 0 no difference. 1 a difference was found (the first is shown). 2 the command at --secret has no values to
+    alter. 3 no node is reachable. 4 no such document.
 
     Example: moot doc audit cards/table --who ben@acme --secret 5
     """

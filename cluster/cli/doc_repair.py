@@ -41,18 +41,20 @@ def repair(
     source: Source,
     patch: Annotated[str, typer.Option("--patch", help="JSON Patch of the state, inline or as a file path.")] = "",
     like: Annotated[
-        str, typer.Option("--like", help="Document (SPACE/KEY) whose state to copy instead.", metavar="DOCUMENT")
+        str, typer.Option("--like", help="Document (SPACE/KEY) whose state to copy, instead of --patch.", metavar="DOCUMENT")
     ] = "",
     back_to: Annotated[
         str,
-        typer.Option("--back-to", help="Earlier position (INDEX or EPOCH.INDEX) to revert to instead.", metavar="POSITION"),
+        typer.Option(
+            "--back-to", help="Earlier position (INDEX or EPOCH.INDEX) to revert to, instead of --patch.", metavar="POSITION"
+        ),
     ] = "",
     reason: Annotated[str, typer.Option("--reason", help="Reason, recorded in the history.")] = "",
     expect: Annotated[
         str, typer.Option("--expect-position", help="Apply the repair only if the document is at this position (EPOCH.INDEX).")
     ] = "",
     thaw: Annotated[
-        bool, typer.Option("--thaw", help="Also unfreeze a document that was frozen by aborts or an isolation.")
+        bool, typer.Option("--thaw", help="Also unfreeze a document that repeated aborts or `moot shards isolate` froze.")
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without applying them.")] = False,
     who: Who = "",
@@ -63,13 +65,14 @@ def repair(
     patch is applied atomically as one logged command: viewers see the change, and `moot doc log` shows who made it and why. No
     document code runs, but types and limits are checked as for a handler.
 
-    --back-to replaces the fields that differ from an earlier position, and --like replaces those that differ from another
-    document. Alarms, asks, and fields that exist on only one side are unchanged.
+    Instead of --patch, you can pass --back-to, which resets the fields to their values at an earlier position, or --like, which
+    copies them from another document. Both leave alarms and asks unchanged, as well as any field that only one of the two
+    states has.
 
     With --dry-run and --patch, you can pass a file written by `moot doc log --export` instead of a document.
 
     Exit codes: 0 success. 2 invalid usage, or the patch does not apply (--dry-run). 3 no node is reachable. 4 rejected, nothing
-    changed: the patch does not apply, or the document is at another position. 5 outcome unknown: check `moot doc log`.
+    changed: the patch does not apply, or the document is not at the expected position. 5 outcome unknown: check `moot doc log`.
 
     Example: moot doc repair chat/lobby --patch '[{"op": "replace", "path": "/title", "value": "tea"}]' --reason "typo, #12"
     """
@@ -184,8 +187,9 @@ def thaw(
 ) -> None:
     """Unfreeze a document whose replicas have diverged, by choosing the replica to keep.
 
-    The document continues from that node's state in a later epoch. Changes that only other replicas have are lost, and viewers
-    receive the full view again. Inspect the replicas first with `moot doc divergences` and `moot doc inspect SPACE/KEY`.
+    The document continues in a later epoch, with the state of the replica on the node that --from names. Changes that only
+    other replicas have are lost, and viewers receive the full view again. Inspect the replicas first with `moot doc
+    divergences` and `moot doc inspect SPACE/KEY`.
 
     Exit codes: 0 success. 2 invalid usage. 3 the chosen node or all nodes are unreachable. 4 the document is not frozen;
     nothing changed. 5 outcome unknown: check `moot doc inspect`.

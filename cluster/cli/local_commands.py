@@ -72,8 +72,9 @@ def up(
     If the cluster already exists, its stopped nodes are started. The command shows the cluster's status until Ctrl-C, which
     stops all nodes. Data is kept for the next `moot up`.
 
-    A node that exits because document code is stuck is restarted, even with --detach. In a project directory and without
-    --detach, the command also runs the @worker functions, like `moot worker --reload`.
+    A node exits if document code runs too long and cannot be interrupted. Such a node is restarted automatically, even with
+    --detach. In a project directory and without --detach, the command also runs the @worker functions, like `moot worker
+    --reload`.
 
     With --secure, all commands work unchanged, because they read the secrets from the cluster's directory. Applications use the
     context file in that directory.

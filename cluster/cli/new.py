@@ -41,7 +41,8 @@ def new(
     lang: Annotated[
         Language,
         typer.Option(
-            "--lang", help="Implementation language. All except python run in a sandbox and support only the counter template."
+            "--lang",
+            help="Implementation language. All except python run as WebAssembly and support only the counter template.",
         ),
     ] = Language.PYTHON,
 ) -> Exit:

@@ -52,7 +52,7 @@ def start(
     - --join: join a running cluster. The node tries the given nodes until one responds. It starts without replicas and receives
       some through rebalancing. A secure cluster requires an --invitation or the same secrets_file.
     - initial_nodes in moot.toml, identical on all nodes: bootstrap a new cluster of these nodes.
-    - --init: bootstrap a new single-node cluster. The cluster is secure if other machines can reach the node.
+    - --init: bootstrap a new single-node cluster. It is a secure cluster if other machines can reach the node.
 
     Later starts need none of these, because the data directory records the cluster and its nodes. A node's address may change
     between starts. A node whose data directory was wiped is a new node and needs a new name.
@@ -60,7 +60,7 @@ def start(
     Flags take precedence over MOOT_* environment variables, which take precedence over the file. Logs go to stderr. On
     shutdown, the node spends up to 2 s transferring its leaderships.
 
-    If the disk is completely full, the node waits and restarts automatically when space is available.
+    If the disk is completely full, the node waits, and restarts automatically when disk space is available again.
 
     Exit codes: 0 graceful shutdown. 2 invalid configuration or unsupported Python version; nothing was opened. 3 an address is
     in use. 6 the node needs operator intervention and left its disk unchanged: a failed fsync, a corrupt or lost log, a

@@ -16,11 +16,12 @@ from cluster.overview.words import moment
 def distrust(cluster: Cluster, node: NodeName, reason: Reason) -> Exit:
     """Fence a compromised node of a secure cluster, for example after its machine, disk or backup was stolen.
 
-    The other nodes stop communicating with it and rotate their secrets immediately. All cluster-signed tokens, client context
-    files and unused invitations become invalid. The node's replicas move to other nodes, and then the node is removed. This
-    cannot be undone.
+    The other nodes stop communicating with the compromised node and rotate their secrets immediately. All cluster-signed
+    tokens, client context files and unused invitations become invalid. The node's replicas move to other nodes, and then the
+    node is removed. This cannot be undone.
 
-    The command prints the changes of the last 30 days. Review them: an unfamiliar role, node or deployment may be a backdoor.
+    The command prints the access changes, node changes and deployments of the last 30 days. Review them: an unfamiliar role,
+    node or deployment may be a backdoor.
 
     Exit codes: 0 success. 1 fenced, but some nodes do not have the new secrets yet. 2 invalid usage. 3 no other node is
     reachable. 4 rejected, nothing changed: a shard would lose its quorum. 5 outcome unknown.

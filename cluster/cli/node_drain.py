@@ -159,7 +159,7 @@ def drain(
 def decommission(
     cluster: Cluster,
     node: NodeName,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check for blockers.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether any shard would prevent the request.")] = False,
     status: Annotated[bool, typer.Option("--status", help="Only show the progress.")] = False,
     cancel: Annotated[
         bool,

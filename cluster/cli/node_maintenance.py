@@ -44,7 +44,7 @@ def maintenance(
         str, typer.Option("--for", help="Maximum duration, such as 90s, 30m or 2h; at most 1d.", metavar="TIME")
     ] = "30m",
     end: Annotated[bool, typer.Option("--end", help="End maintenance, so that the node can lead shards again.")] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check for blockers.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether any shard would prevent the request.")] = False,
     timeout: Annotated[
         float, typer.Option("--timeout", help="Time to wait until the node leads no shard, in seconds.", min=0)
     ] = 60.0,
@@ -57,8 +57,9 @@ def maintenance(
     Maintenance ends with --end, or automatically after the --for duration. Running the command again resets the timer. `moot
     status` shows active maintenance.
 
-    If you pass a command after `--`, it is run for you. Maintenance then ends once the node has restarted, the cluster is
-    healthy and no replica is moving. For a rolling restart or rolling upgrade, do this for each node in turn.
+    If you pass a command that restarts the node after `--`, `moot` runs it as soon as the node can be stopped safely.
+    Maintenance then ends once the node has restarted, the cluster is healthy and no replica is moving. For a rolling restart or
+    rolling upgrade, do this for each node in turn.
 
     Exit codes: 0 the node can be stopped, maintenance has ended, or there are no blockers (--dry-run). 1 the node still leads
     shards, the given command failed, or the node did not rejoin in time. 2 invalid usage. 3 no node is reachable, or shard 0

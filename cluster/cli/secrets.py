@@ -47,8 +47,8 @@ def status(
 ) -> Exit:
     """Show the fingerprints of a local node's secrets, without revealing the secrets.
 
-    All nodes of a cluster print the same secrets, number and authority lines, but different node keys. The number counts
-    rotations.
+    The lines `secrets`, `number` (the count of rotations) and `authority` (the cluster's CA certificate) must be the same on
+    all nodes of a cluster. The line `node key` is different on each node.
 
     Exit codes: 0 the node has secrets. 1 it has none: its cluster is plain, or there is no node. 2 invalid configuration.
 

@@ -195,7 +195,7 @@ def transfer(
     """Transfer the leadership of a shard to another voter, before maintenance or to balance load.
 
     During the transfer, the leader accepts no new commands; clients are delayed briefly but lose nothing. If the target cannot
-    catch up within an election timeout, the old leader stays.
+    catch up within an election timeout, the old leader remains the leader.
 
     Exit codes: 0 the target leads the shard. 1 another node leads it. 3 no leader is reachable. 4 rejected: no such shard, or
     the target is not a voter.
@@ -242,7 +242,8 @@ def isolate(
 
     All replicas fail the command with POISONED without running it, and all other documents continue. `moot status` shows which
     command to isolate. The request is rejected if a replica has applied the command, because the halted replicas can be rebuilt
-    from that replica. If a replica is unreachable, --unsafe is required, and the document continues in a higher epoch.
+    from that replica. If a replica is unreachable, it may have applied the command, so --unsafe is required. The document then
+    continues in a later epoch.
 
     Exit codes: 0 isolated. 3 no node is reachable, or there is no quorum. 4 rejected. 5 outcome unknown: check `moot shards
     list --halted`.

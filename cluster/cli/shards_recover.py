@@ -61,7 +61,7 @@ def recover(
     machine: MachineCredentials = False,
     give_up: Annotated[
         bool,
-        typer.Option("--give-up", help="Give up newer copies that cannot be used, and restart shards without a copy empty."),
+        typer.Option("--give-up", help="Discard newer copies that cannot be used. A shard with no usable copy restarts empty."),
     ] = False,
     skip_unreadable: Annotated[
         bool, typer.Option("--skip-unreadable", help="Continue even if unreadable archive objects may contain more data.")
@@ -73,20 +73,21 @@ def recover(
 ) -> None:
     """Recover shards that have permanently lost their quorum. Acknowledged commands may be lost.
 
-    Use this command only if disks are gone. If a lost node can be restarted, restart it instead, which loses nothing. Each
-    shard continues from the surviving replica with the most recent log. Acknowledged commands that no survivor has are lost,
-    unless the cluster has an archive: --archive recovers all but the last few seconds. Documents continue in a later epoch, so
-    clients that saw lost commands receive the full view again.
+    Use this command only if the disks of the lost nodes are gone. If a lost node can be restarted, restart it instead, which
+    loses nothing. Each shard continues from the surviving replica with the most recent log. Acknowledged commands that no
+    survivor has are lost, unless the cluster has an archive: --archive recovers all but the last few seconds. Documents
+    continue in a later epoch, so clients that saw lost commands receive the full view again.
 
     The lost nodes are fenced permanently, even if their disks are intact, and exit if they are started. The command is rejected
-    without changes if another node can still reach a node listed as lost, if an unreachable node is not listed, or if the
+    without changes if a surviving node can still reach a node listed as lost, if an unreachable node is not listed, or if the
     shards still have a quorum.
 
     If the only voter of a shard has lost part of its log, no node is lost: pass --shard without --lost.
 
-    You can interrupt the command at any time. Running it again resumes with a new plan, after a confirmation prompt in a
-    terminal. Without a terminal, a plan that keeps less data than the interrupted one requires --accept-less. After recovery,
-    each shard has a single replica until the cluster rebuilds the others (see `moot status --wait-healthy`).
+    You can interrupt the command at any time. When you run it again, it computes a new plan, which can keep less data if
+    another copy has been lost in the meantime. In a terminal, it asks for confirmation first. Without a terminal, it continues
+    with a plan that keeps less data only if you pass --accept-less. After recovery, each shard has a single replica until the
+    cluster rebuilds the others (see `moot status --wait-healthy`).
 
     Exit codes: 0 every shard with a survivor is serving, or the plan was printed (--dry-run). 1 not finished: run the command
     again. 2 --unsafe or --reason is missing. 3 no node is reachable. 4 rejected, nothing changed.

@@ -27,10 +27,10 @@ def time(
 ) -> Exit:
     """Show how far document time is ahead of the nodes' clocks, and speed up the correction.
 
-    The time that documents see is monotonic, so that stored timestamps stay in order. If all clocks were ahead and are then
-    corrected, document time advances at 90% of real time until the clocks catch up. A two-hour offset then takes 20 hours to
-    disappear. With --speed 50 it takes 4 hours, but meanwhile an alarm set for one hour fires after two. Correct the clocks
-    first.
+    Document time is the time that handlers see. It never decreases, so that stored timestamps stay in order. If all clocks were
+    ahead and are then corrected, document time advances at 90% of real time until the clocks catch up. A two-hour offset then
+    takes 20 hours to disappear. With --speed 50 it takes 4 hours, but meanwhile an alarm set for one hour fires after two.
+    Correct the clocks first.
 
     The speed is not persisted, so repeat the command after a node restarts.
 

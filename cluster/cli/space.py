@@ -59,8 +59,8 @@ def list_(cluster: Cluster) -> None:
 def show(cluster: Cluster, name: SpaceName) -> None:
     """Show the versions, channels, visible fields and record types of a space.
 
-    For each version, the command shows how many in-memory documents use it. Documents on disk keep the code of their last
-    command until their next use.
+    For each version, the command shows how many in-memory documents use it. Documents that are only on disk are not counted.
+    They keep their current version until their next use.
 
     Exit codes: 0 success. 3 no node is reachable. 4 no such space.
 

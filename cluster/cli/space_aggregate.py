@@ -81,8 +81,12 @@ def find(
     where: Annotated[
         list[str] | None, typer.Argument(help="Values of the index's leading fields.", metavar="[FIELD=VALUE]...")
     ] = None,
-    start: Annotated[str | None, typer.Option("--start", help="Inclusive lower bound on the next field.")] = None,
-    stop: Annotated[str | None, typer.Option("--stop", help="Exclusive upper bound on the next field.")] = None,
+    start: Annotated[
+        str | None, typer.Option("--start", help="Inclusive lower bound on the first index field without a FIELD=VALUE.")
+    ] = None,
+    stop: Annotated[
+        str | None, typer.Option("--stop", help="Exclusive upper bound on the first index field without a FIELD=VALUE.")
+    ] = None,
     limit: Annotated[int, typer.Option("--limit", help="Maximum number of documents.")] = PAGE_SIZE_DEFAULT,
     reverse: Annotated[bool, typer.Option("--reverse", help="Return results in reverse order.")] = False,
     after: Annotated[str, typer.Option("--after", help="Continuation token from the previous page.", metavar="TOKEN")] = "",

@@ -58,7 +58,9 @@ def deploy(
     cluster: Cluster,
     name: SpaceName,
     file: CodePath,
-    plan: Annotated[str, typer.Option("--plan", help="Rollout plan: all, 'keys A,B', 'prefix P' or 'percent N'.")] = "all",
+    plan: Annotated[
+        str, typer.Option("--plan", help="Documents that receive the code: all, 'keys A,B', 'prefix P' or 'percent N'.")
+    ] = "all",
     check: Annotated[
         bool,
         typer.Option("--check", help="Replay real histories with the new code and show the differences, without deploying."),
@@ -78,16 +80,20 @@ def deploy(
     Each document is upgraded on its next use by one logged command. The code is rejected, with a list of findings, if it might
     be nondeterministic or if a changed field has no upgrade hook.
 
-    If the new code removes a field that holds data or a public name that clients read, the command asks for confirmation.
+    The command asks for confirmation if the new code removes a field that holds data, or removes a name that clients can read.
     Without a terminal, dropping data requires --drop-fields. To keep the data of a renamed field, declare its old name with
     `was`.
 
-    Python code runs in the node processes with their privileges, so deploy only code that you trust. WebAssembly code can
-    access only its own document.
+    Python code runs in the node processes with their privileges, so deploy only code that you trust. WebAssembly code runs in a
+    sandbox, which is defense in depth and not a guaranteed boundary against a hostile author (see "Trust in document code" in
+    docs/security.md).
 
     With --check, nothing is deployed: the histories of sample documents are replayed locally with the new code, and the
-    differences are shown. With or without --check, the command warns about links and messages between spaces that break because
-    of a missing name or a type mismatch, and about suspicious views whose caller chooses a principal.
+    differences are shown.
+
+    With or without --check, the command warns if the new code breaks a link or a message between spaces, because of a missing
+    name or a type mismatch. It also warns about a view parameter that looks like the viewer's identity but that the caller can
+    set to any principal.
 
     Exit codes: 0 deployed, already deployed, or no differences (--check). 1 differences found (--check). 2 the file cannot be
     read. 3 no node is reachable. 4 the code is rejected, nothing changed. 5 outcome unknown: check `moot space show NAME`.
@@ -204,8 +210,8 @@ def rollback(
 ) -> None:
     """Roll back all documents of a space to the previously deployed code.
 
-    Each document reverts on its next use, provided that no upgrade hook is needed. Otherwise it keeps serving with the
-    withdrawn code until a later deployment.
+    Each document reverts on its next use, provided that the earlier code can take over its state without an upgrade hook.
+    Otherwise the document keeps running the withdrawn code until a later deployment.
 
     Reverted documents lose the fields that exist only in the withdrawn code, including values that a hook migrated from older
     fields. In a terminal, the command lists these fields and asks for confirmation.

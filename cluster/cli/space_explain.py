@@ -21,7 +21,7 @@ from cluster.typescript.building import is_typescript
 def explain(
     code: Annotated[str, typer.Argument(help="Finding code printed by `moot space deploy`. Default: list all codes.")] = "",
 ) -> Exit:
-    """Explain a deployment finding, with an example that violates the rule and its corrected version.
+    """Explain a finding (a rule violation that `moot space deploy` reports), with a faulty and a corrected example.
 
     No cluster is required. In the directory of a TypeScript project, only TypeScript findings and examples are shown.
 

@@ -23,10 +23,10 @@ def feed(
 ) -> None:
     """Stream the values that the documents of a space export to an aggregate, until Ctrl-C.
 
-    Each line is a JSON object with a document and its value. The feed first lists every participating document, and then
-    repeats a document shortly after each change. The value is null if the document was deleted or no longer participates. Some
-    lines have an "after" token: pass the last one to --after to resume, which may repeat some changes. The feed reconnects when
-    nodes restart.
+    Each line is a JSON object with a document and its value. The feed first lists every document that exports a value to the
+    aggregate, and then repeats a document shortly after each change. The value is null if the document was deleted or no longer
+    exports a value. Some lines have an "after" token: pass the last one to --after to resume, which may repeat some changes.
+    The feed reconnects when nodes restart.
 
     Exit codes: 0 --count was reached. 3 no node is reachable. 4 no such aggregate, its gate denied access, or the token belongs
     to another aggregate. 130 interrupted.

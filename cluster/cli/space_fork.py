@@ -60,10 +60,12 @@ def fork(
 ) -> Exit:
     """Copy all documents of a space from a restored node into a new space of a running cluster.
 
-    The new space gets the code that the original had at the restored point in time. No alarms or asks are armed in the copies.
+    The new space gets the code that the original had at the restored point in time. In the copies, pending alarms do not fire
+    and open asks are not dispatched.
 
-    Existing documents are left unchanged, so you can repeat the command after an interruption. To recover deleted documents,
-    pass the same space twice. This works only if no code has been deployed to it since.
+    Documents that already exist in the target space are left unchanged, so you can repeat the command after an interruption. To
+    recover deleted documents, pass the same space as both NAME and NEW. This works only if the space still has the code that it
+    had at the restored point in time.
 
     Exit codes: 0 all documents were copied. 1 some were skipped (the reasons are printed). 2 not a node's data directory. 3 no
     node is reachable. 4 the target space has different code, nothing changed. 5 outcome unknown: retry.

@@ -41,8 +41,8 @@ def restore_fields(cluster: Cluster, name: SpaceName, who: Who = "") -> Exit:
     """Recover the values of fields that a deployment dropped.
 
     First deploy code that has these fields: either roll back, or declare `was="old name"` on the new fields. The command then
-    takes each document's last values from its history and writes them back as one logged command. Later writes are preserved.
-    You can repeat the command after an interruption.
+    finds in each document's history the values from just before the fields were dropped, and writes them back as a repair. A
+    value that has been written since is not overwritten. You can repeat the command after an interruption.
 
     Exit codes: 0 success. 1 some documents were skipped (the reasons are printed). 3 no node is reachable. 4 no such space. 5
     outcome unknown: retry.

@@ -44,8 +44,8 @@ def schema(
     An argument that contains a dot, a slash or a colon is a file, and requires no cluster. Any other argument is a space. The
     output is deterministic, so you can commit a generated file and diff it later.
 
-    Exit codes: 0 success. 2 the file cannot be read or written. 3 no node is reachable. 4 no such space, or the code of the
-    file is refused.
+    Exit codes: 0 success. 2 the file cannot be read or written. 3 no node is reachable. 4 no such space, or the code in the
+    file is rejected.
 
     Example: moot space schema cards.py --format python --output cards_client.py
     """

@@ -71,7 +71,9 @@ def fund(
     steps: Annotated[int | None, typer.Argument(help="Number of steps to add.", min=0)] = None,
     daily: Annotated[
         int | None,
-        typer.Option("--daily", help="Daily quota: the minimum balance at the start of each day (UTC); 0 for none.", min=0),
+        typer.Option(
+            "--daily", help="Value to which the balance is topped up at the start of each day (UTC); 0 for none.", min=0
+        ),
     ] = None,
     unlimited: Annotated[bool, typer.Option("--unlimited", help="Stop enforcing the balance.")] = False,
     reason: Reason = "",

@@ -51,8 +51,8 @@ def status(
     reported.
 
     With --wait-healthy, the command waits until the cluster is healthy, every shard is fully replicated, and no replica moves
-    are running or pending. `moot shards why` shows what pending moves are waiting for. With --copies 1, the first node of a new
-    cluster is sufficient.
+    are running or pending. `moot shards why` shows what pending moves are waiting for. With --copies 1, one replica per shard
+    is enough, which lets you wait for the first node of a new cluster.
 
     Exit codes: 0 healthy (with --wait-healthy, also fully replicated and with no moves). 1 unhealthy or unknown. 3 no node is
     reachable. 4 authentication failed, or you have no role.
@@ -111,12 +111,17 @@ def nodes(
 
     If the nodes run different releases or Python minor versions, a line below the table counts the nodes on each.
 
-    Each node has its own view of which nodes are alive. With --why, every reachable node reports its view of the given node and
-    the evidence: which nodes failed to reach it (directly, by indirect probe, by stream or on the data path), who reported
-    that, and whether the node refuted it. "reached by" lists the working paths; for example, a firewall may drop datagrams, or
-    gossip may work while Raft does not. An observer that has stalled, or whose health score is above 0, is itself slow.
+    Each node decides for itself which nodes are alive. With --why NODE, every reachable node reports whether it considers NODE
+    alive. It also reports the evidence: which nodes failed to reach NODE, which node passed that suspicion on, and whether NODE
+    refuted it. A probe can be a direct datagram, an indirect probe through another node, a gossip stream, or the Raft
+    connection (the data path).
 
-    Exit codes: 0 success. 1 a node does not consider it alive (--why). 3 no node is reachable. 4 no node knows it (--why).
+    "reached by" lists the paths that work. They can differ: for example, a firewall may drop datagrams, or gossip may work
+    while Raft does not. If a reporting node has stalled, or its health score is above 0, that node is itself slow and its
+    suspicions are less reliable.
+
+    Exit codes: 0 success. 1 some node does not consider NODE alive (--why). 3 no node is reachable. 4 no node knows NODE
+    (--why).
 
     Example: moot nodes --why n2
     """

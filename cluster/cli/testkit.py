@@ -21,8 +21,9 @@ def testkit(
 ) -> None:
     """Run the simulator as a backend for document tests written in other languages.
 
-    `moot-client/test` starts this command. It builds the document, prints a line when it is ready, and then responds to each
-    JSON line on stdin with one on stdout. It exits when stdin closes. The document's own output goes to stderr.
+    The JavaScript test library `moot-client/test` starts this command. The command builds the document, prints a line when it
+    is ready, and then responds to each JSON line on stdin with one on stdout. It exits when stdin closes. The document's own
+    output goes to stderr.
 
     Exit codes: 0 stdin was closed. 4 the code is rejected (the reasons are printed).
 

@@ -31,8 +31,8 @@ Listed = Sequence[dict[str, Any]]
 def top(cluster: Cluster, once: Annotated[bool, typer.Option("--once", help="Print once and exit.")] = False) -> Exit:
     """Show the current load by node, shard, document, user, handler and worker.
 
-    The view covers the last 30 seconds and refreshes every second until Ctrl-C. Percentages are relative to one core, so a node
-    at 100% is saturated and delays all its clients. Only operators see the names of documents and users. To diagnose high
+    The display covers the last 30 seconds and refreshes every second until Ctrl-C. Percentages are relative to one core, so a
+    node at 100% is saturated and delays all its clients. Only operators see the names of documents and users. To diagnose high
     latency, use `moot status`.
 
     Exit codes: 0 success. 3 no node is reachable. 4 authentication failed, or you have no role.

@@ -23,7 +23,9 @@ STDERR: Final = 2
 """Compilers write to this descriptor, because stdout is reserved for the --json result."""
 
 
-Folder = Annotated[Path, typer.Argument(help="Directory that contains document.json, or its project.", metavar="FOLDER")]
+Folder = Annotated[
+    Path, typer.Argument(help="Directory that contains document.json, or the project directory.", metavar="FOLDER")
+]
 
 
 @command
@@ -31,8 +33,8 @@ def build(folder: Folder = HERE) -> None:
     """Compile a document's source to a WebAssembly module, and validate the module and document.json.
 
     The source file must be next to the module and have the same base name: tally.c for tally.wasm. The compiler command is
-    printed. A TypeScript project is built according to its package.json, which `moot dev` and `moot space deploy` do
-    automatically.
+    printed. A TypeScript project is built according to its package.json. `moot dev` and `moot space deploy` build TypeScript
+    projects automatically.
 
     Exit codes: 0 built. 2 the source or compiler is missing, or compilation failed. 4 built, but a deployment would reject it.
 

@@ -76,11 +76,12 @@ def worker(
 ) -> Exit:
     """Run a project's worker functions, which answer asks from documents.
 
-    Worker functions are marked with @worker, and each acts as the principal that it names. Plain clusters and clusters created
-    by `moot up` allow this. In other clusters, the token must belong to that principal or to a user with the `delegate` role.
+    Worker functions are marked with @worker, and each acts as the principal that its decorator names. In a plain cluster, or
+    one created by `moot up`, a function can act as any principal. In other clusters, your token must belong to that principal
+    or to a user with the `delegate` role.
 
     The command prints a line for each function, and the traceback of each failure. On SIGTERM or Ctrl-C, it stops accepting
-    asks, gives running functions 25 seconds to finish, and releases the remaining asks.
+    asks, gives running functions 25 seconds to finish, and releases the remaining asks to other workers.
 
     Exit codes: 0 normal exit. 2 a file is invalid or has no worker function. 3 no node is reachable.
 

@@ -6,8 +6,9 @@ The administrative API, which operator commands such as `moot status`, `where`, 
 Any node accepts any call. A method marked "node-local" uses the state of the node that serves it. If that requires a replica
 that the node does not have, the call fails with FAILED_PRECONDITION (reason NO_REPLICA, with `holders` in the details). A
 method marked "forwarded to the shard leader" can fail with UNAVAILABLE during a leader change (reason NOT_LEADER, with
-`leader` and `leader_gateway_address` in the details; both are empty if unknown). All other methods return the same result on
-every node, as of that node's copy of the cluster metadata.
+`leader` and `leader_gateway_address` in the details; both are empty if unknown). Any other method is based on the cluster
+metadata, unless its description says otherwise. Every node then returns the same result, except that a node's copy of the
+metadata can lag.
 
 To address a specific node, set the request metadata `moot-node: n2`, and the gateway forwards the call to that node. Errors
 have the format that documents.proto describes.
@@ -231,12 +232,14 @@ class _CommandKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_CommandKi
     COMMAND_KIND_SENT: _CommandKind.ValueType  # 14
     """The document received the outcome of a message that it sent to another document."""
     COMMAND_KIND_FORGET: _CommandKind.ValueType  # 15
-    """The document discarded its deduplication state for sending documents that have no messages in flight to it."""
+    """The document stopped tracking some documents that had sent it messages. It needed that state only for deduplication, and
+    those senders have no messages in flight to it.
+    """
     COMMAND_KIND_ERASE: _CommandKind.ValueType  # 16
     """An operator erased the document or its earlier history. The payload contains the reason."""
     COMMAND_KIND_HEAL: _CommandKind.ValueType  # 17
-    """A replica diverged from the majority, and the document started a new epoch. The payload identifies the command at which it
-    diverged.
+    """A replica diverged from the majority, and the document started a new epoch. The payload identifies the command at which the
+    replica diverged.
     """
 
 class CommandKind(_CommandKind, metaclass=_CommandKindEnumTypeWrapper):
@@ -273,12 +276,14 @@ COMMAND_KIND_DELIVER: CommandKind.ValueType  # 13
 COMMAND_KIND_SENT: CommandKind.ValueType  # 14
 """The document received the outcome of a message that it sent to another document."""
 COMMAND_KIND_FORGET: CommandKind.ValueType  # 15
-"""The document discarded its deduplication state for sending documents that have no messages in flight to it."""
+"""The document stopped tracking some documents that had sent it messages. It needed that state only for deduplication, and
+those senders have no messages in flight to it.
+"""
 COMMAND_KIND_ERASE: CommandKind.ValueType  # 16
 """An operator erased the document or its earlier history. The payload contains the reason."""
 COMMAND_KIND_HEAL: CommandKind.ValueType  # 17
-"""A replica diverged from the majority, and the document started a new epoch. The payload identifies the command at which it
-diverged.
+"""A replica diverged from the majority, and the document started a new epoch. The payload identifies the command at which the
+replica diverged.
 """
 Global___CommandKind: _TypeAlias = CommandKind  # noqa: Y015
 
@@ -291,7 +296,7 @@ class _RemedyEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Remedy.ValueTy
     REMEDY_UNSPECIFIED: _Remedy.ValueType  # 0
     """The status is unknown."""
     REMEDY_WAITING: _Remedy.ValueType  # 1
-    """The deciding voters are unreachable. The document rejects commands until they respond."""
+    """Too few voters have responded to determine which state has a majority. The document rejects commands until they respond."""
     REMEDY_HEALING: _Remedy.ValueType  # 2
     """The minority is adopting the majority's state."""
     REMEDY_HEALED: _Remedy.ValueType  # 3
@@ -305,7 +310,7 @@ class Remedy(_Remedy, metaclass=_RemedyEnumTypeWrapper):
 REMEDY_UNSPECIFIED: Remedy.ValueType  # 0
 """The status is unknown."""
 REMEDY_WAITING: Remedy.ValueType  # 1
-"""The deciding voters are unreachable. The document rejects commands until they respond."""
+"""Too few voters have responded to determine which state has a majority. The document rejects commands until they respond."""
 REMEDY_HEALING: Remedy.ValueType  # 2
 """The minority is adopting the majority's state."""
 REMEDY_HEALED: Remedy.ValueType  # 3
@@ -450,8 +455,8 @@ class GetStatusResponse(_message.Message):
     shard_map_version: _builtins.int
     """The version of the shard map."""
     healthy: _builtins.bool
-    """Whether the cluster is healthy: every shard has a leader and all its voters, and the serving node has loaded the cluster
-    metadata and reports no lagging replicas or peer problems.
+    """Whether the cluster is healthy. This is true if the serving node has loaded the cluster metadata, and `shards_leaderless`,
+    `shards_under_replicated`, `replicas_lagging` and `peer_problems` are all empty.
     """
     documents_in_memory: _builtins.int
     """The number of documents in memory on the serving node."""
@@ -459,12 +464,14 @@ class GetStatusResponse(_message.Message):
     """The uptime of the serving node, in milliseconds."""
     documents_ahead_ms: _builtins.int
     """How far document time (the time that handlers see) is ahead of the wall clocks in the shards that the serving node leads, or
-    0. This happens after a fast clock is corrected, because document time never decreases.
+    0 if it is not ahead. Document time never decreases, so it stays ahead after a clock that ran fast is set back.
     """
     alarms_held: _builtins.bool
     """Whether alarms and asks are suspended because the cluster was restored from an archive. See ReleaseAlarms."""
     documents_right_in_ms: _builtins.int
-    """The remaining time until document time converges with the wall clocks, at its current speed."""
+    """The time that the wall clocks need to catch up with document time, at the current speed of document time. See
+    SetDocumentSpeed.
+    """
     copies: _builtins.int
     """The lowest number of healthy replicas of any shard. A replica is healthy if its node is alive and it accepts entries from its
     leader.
@@ -481,7 +488,7 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def shards_under_replicated(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards that have fewer live voters than the replication factor."""
+        """The shards that have a replica on a node that is not alive."""
 
     @_builtins.property
     def shards_changing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -501,8 +508,8 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def replicas_lagging(self) -> _containers.RepeatedCompositeFieldContainer[Global___LaggingReplica]:
-        """Replicas on live nodes that are behind the serving node, which is their leader, and have made no progress for several
-        seconds. At most 100, longest stalled first.
+        """In the shards that the serving node leads, the followers that are behind and have made no progress for several seconds,
+        although their nodes are alive. At most 100, longest stalled first.
         """
 
     @_builtins.property
@@ -611,7 +618,9 @@ Global___Expiry: _TypeAlias = Expiry  # noqa: Y015
 
 @_typing.final
 class RecentWork(_message.Message):
-    """A profile of a node's recent load. A node performs its work serially. Only operators receive the names in the profile."""
+    """A profile of a node's recent load. A node works on one thing at a time, so all of the times compete for the same measurement
+    period. Only operators receive the names of documents, handlers and principals.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -635,9 +644,9 @@ class RecentWork(_message.Message):
     WATCHES_MAX_FIELD_NUMBER: _builtins.int
     PEERS_HANGING_FIELD_NUMBER: _builtins.int
     window_ms: _builtins.int
-    """The length of the measurement window, in milliseconds."""
+    """The length of the measurement period, in milliseconds."""
     busy_ms: _builtins.int
-    """The time that the node was busy during the window."""
+    """The time that the node was busy during that period."""
     calls: _builtins.int
     """The number of client calls that the node served."""
     p99_ms: _builtins.float
@@ -684,7 +693,7 @@ class RecentWork(_message.Message):
 
     @_builtins.property
     def workers(self) -> _containers.RepeatedCompositeFieldContainer[Global___WorkersAtWork]:
-        """The workers that are currently furthest behind, in the shards that the node leads."""
+        """The workers with the longest-lasting backlog of asks, in the shards that the node leads."""
 
     @_builtins.property
     def clients(self) -> _containers.RepeatedCompositeFieldContainer[Global___HeldOpen]:
@@ -802,11 +811,15 @@ class RecentFailures(_message.Message):
     space: _builtins.str
     """The name of the space."""
     count: _builtins.int
-    """The number of failures. A node retains the latest 1,000 across all spaces."""
+    """The number of recent failures. A node retains only its latest 1,000 failures across all spaces, so the true number can be
+    higher.
+    """
     handler: _builtins.str
     """The handler that failed most recently, in the format of `HandlerTime.handler`."""
     replaced_ago_ms: _builtins.int
-    """The time since a deployment last replaced the space's code. Unset if the code was never replaced or has not failed since."""
+    """The time since the space's latest deployment. Unset if that was the space's first deployment, or if all of the failures
+    precede it.
+    """
     def __init__(
         self,
         *,
@@ -848,7 +861,7 @@ class WorkersAtWork(_message.Message):
     documents_waiting: _builtins.int
     """The number of documents that are known to have asks waiting for a worker."""
     behind_ms: _builtins.int
-    """How long there have continuously been waiting documents."""
+    """How long the backlog has lasted: the time since `documents_waiting` was last 0."""
     def __init__(
         self,
         *,
@@ -912,7 +925,7 @@ class TimeSpent(_message.Message):
     ms: _builtins.float
     """The time spent, in milliseconds."""
     principal: _builtins.str
-    """For a document, the principal that caused most of the time. Empty if several principals shared it."""
+    """For a document, the principal whose requests account for more than half of the time. Empty if there is no such principal."""
     reads: _builtins.bool
     """For a document, whether most of the time was spent on reads rather than on messages."""
     def __init__(
@@ -943,7 +956,7 @@ class SecretsStatus(_message.Message):
     THEFT_FIELD_NUMBER: _builtins.int
     STOLEN_FIELD_NUMBER: _builtins.int
     number: _builtins.int
-    """The generation of the node's secrets: the number of rotations that preceded them."""
+    """The generation of the node's secrets. It starts at 0 and increases with each rotation."""
     wanted: _builtins.int
     """The current generation according to the cluster metadata. If it exceeds `number`, the node has not received the new secrets
     yet.
@@ -1003,7 +1016,9 @@ class ArchiveProgress(_message.Message):
     replaces: _builtins.bool
     """Whether the store ignores conditional writes and overwrites existing objects."""
     lacks_files: _builtins.bool
-    """Whether large files are still waiting to be archived, among those referenced by the shards that the node leads."""
+    """Whether the archive is still missing a large file (an upload above 256 KiB) that is referenced in a shard that the node
+    leads.
+    """
     files_to_fetch: _builtins.int
     """The number of large files that the node must still download from the archive because no node has them. After a restore, this
     includes all large files.
@@ -1014,7 +1029,9 @@ class ArchiveProgress(_message.Message):
     """Whether the node has not yet determined the ID of the archive in the store. It uploads nothing until it has."""
     @_builtins.property
     def shards_cut(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards whose log the node truncated before it was archived, because the store was unavailable for too long."""
+        """The shards whose archived log has a gap. The store was unavailable for so long that the node truncated entries that it had
+        not uploaded.
+        """
 
     @_builtins.property
     def shards_without_base(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -1022,7 +1039,9 @@ class ArchiveProgress(_message.Message):
 
     @_builtins.property
     def shards_without_packs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards that the node leads and that have cold documents stored only in a previous archive."""
+        """The shards that the node leads and that have cold documents whose packs are only in an archive that the cluster used
+        earlier.
+        """
 
     @_builtins.property
     def restorable(self) -> _containers.RepeatedCompositeFieldContainer[Global___RestorableShard]:
@@ -1195,7 +1214,7 @@ Global___FailureDomain: _TypeAlias = FailureDomain  # noqa: Y015
 
 @_typing.final
 class Maintenance(_message.Message):
-    """A maintenance window, during which a node leads no shards and its replicas are not rebuilt elsewhere."""
+    """A maintenance period, during which a node leads no shards and its replicas are not rebuilt elsewhere."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1671,14 +1690,14 @@ class ExplainNodeResponse(_message.Message):
     STALLS_FIELD_NUMBER: _builtins.int
     REFUTATIONS_FIELD_NUMBER: _builtins.int
     observer: _builtins.str
-    """The observer: the node whose view this response describes."""
+    """The observer: the node whose failure detector this response describes."""
     node_id: _builtins.str
     """The observed node."""
     state: Global___NodeState.ValueType
     """The node's current state in the observer's failure detector."""
     published: Global___NodeState.ValueType
-    """The state that the observer has published to replica placement. It is damped against flapping, and a suspect node still
-    counts as alive.
+    """The node's state as the observer reports it for replica placement. It changes more slowly than `state`, to damp flapping,
+    and shows a suspect node as alive.
     """
     boot_generation: _builtins.int
     """The node's boot generation, as known to the observer."""
@@ -1689,7 +1708,7 @@ class ExplainNodeResponse(_message.Message):
     rtt_us: _builtins.int
     """The smoothed round-trip time of a datagram, in microseconds."""
     local_health: _builtins.int
-    """The observer's local health score, from 0 (healthy) to 8 (worst)."""
+    """The observer's estimate of its own slowness (the local health score of Lifeguard), from 0 (healthy) to 8 (worst)."""
     stalls: _builtins.int
     """The number of times that the observer's process has stalled."""
     refutations: _builtins.int
@@ -1848,7 +1867,7 @@ class ChangeStandingRequest(_message.Message):
     remain on the node.
     """
     dry_run: _builtins.bool
-    """If true, the call only reports the blockers."""
+    """If true, the call changes nothing and only reports the shards that would block the change."""
     def __init__(
         self,
         *,
@@ -1887,7 +1906,7 @@ class ChangeStandingResponse(_message.Message):
     """Whether this call changed the state."""
     @_builtins.property
     def blockers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Blocker]:
-        """The conditions that block the requested state. If there are any, nothing was changed."""
+        """The shards that block the requested state. If there are any, nothing was changed."""
 
     @_builtins.property
     def shards_held(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -1930,7 +1949,7 @@ class SetMaintenanceRequest(_message.Message):
     duration_ms: _builtins.int
     """The maximum duration from now, up to one day. 0 ends maintenance."""
     dry_run: _builtins.bool
-    """If true, the call only reports the blockers."""
+    """If true, the call changes nothing and only reports the shards that would block the change."""
     def __init__(
         self,
         *,
@@ -1956,10 +1975,10 @@ class SetMaintenanceResponse(_message.Message):
     CHANGED_FIELD_NUMBER: _builtins.int
     BLOCKERS_FIELD_NUMBER: _builtins.int
     changed: _builtins.bool
-    """Whether this call changed the maintenance window."""
+    """Whether this call changed the maintenance period."""
     @_builtins.property
     def maintenance(self) -> Global___Maintenance:
-        """The current maintenance window. Unset if there is none."""
+        """The current maintenance period. Unset if there is none."""
 
     @_builtins.property
     def blockers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Blocker]:
@@ -2744,7 +2763,7 @@ class DeploymentPlan(_message.Message):
     PREFIX_FIELD_NUMBER: _builtins.int
     PERCENT_FIELD_NUMBER: _builtins.int
     prefix: _builtins.str
-    """Selects only keys with this prefix."""
+    """Restricts the deployment to keys with this prefix."""
     percent: _builtins.int
     """Selects this percentage (0 to 100) of the keys, by hash. If unset, all are selected."""
     @_builtins.property
@@ -2816,8 +2835,8 @@ class DeploySpaceResponse(_message.Message):
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Warnings about data that will be lost, and about removed public names that clients of the current code read. Each includes
-        the file, the line and a suggested fix.
+        """Warnings about data that will be lost, and about names that clients can read in the current code but that the new code
+        removes. Each includes the file, the line and a suggested fix.
         """
 
     def __init__(
@@ -2847,7 +2866,7 @@ class RollbackSpaceRequest(_message.Message):
     space: _builtins.str
     """The name of the space."""
     keep_fields: _builtins.bool
-    """If true, the rollback is skipped if documents would lose fields."""
+    """Whether to skip a rollback that would make documents lose fields."""
     def __init__(
         self,
         *,
@@ -3014,7 +3033,7 @@ class FundSpaceRequest(_message.Message):
     unchanged.
     """
     unlimited: _builtins.bool
-    """Whether the space may exceed its balance."""
+    """Whether the space may exceed its balance. Every call sets this, so a call that leaves it false enforces the balance again."""
     reason: _builtins.str
     """The reason, which is recorded with the payment."""
     def __init__(
@@ -3074,7 +3093,9 @@ class Balance(_message.Message):
     paid: _builtins.int
     """The total number of steps ever added."""
     left: _builtins.int
-    """The number of steps that no node has debited yet. Negative if the nodes have overspent."""
+    """The remaining steps. Nodes draw steps from the balance in advance, and those steps are not included. Negative if the nodes
+    have used more steps than the balance had.
+    """
     daily: _builtins.int
     """The daily allowance: the balance is topped up to this value at the start of each day (UTC)."""
     limited: _builtins.bool
@@ -3404,7 +3425,9 @@ class ListSpacesRequest(_message.Message):
 
     WITH_EXPOSURES_FIELD_NUMBER: _builtins.int
     with_exposures: _builtins.bool
-    """Whether to populate `exposures`. To do so, the node may have to compile code that older releases deployed."""
+    """Whether to populate `ListSpacesResponse.exposures`. To do so, the node may have to compile code that older releases
+    deployed.
+    """
     def __init__(
         self,
         *,
@@ -3432,7 +3455,7 @@ class ListSpacesResponse(_message.Message):
 
     @_builtins.property
     def exposures(self) -> _containers.RepeatedCompositeFieldContainer[Global___Exposure]:
-        """The exposures, sorted by space. Empty unless the request set `with_exposures`."""
+        """The warnings about code that may expose data, sorted by space. Empty unless the request set `with_exposures`."""
 
     def __init__(
         self,
@@ -3459,7 +3482,7 @@ class Exposure(_message.Message):
     space: _builtins.str
     """The name of the space."""
     what: _builtins.str
-    """The declaration that is not enforced."""
+    """A description of the declaration, such as a policy, that is not enforced in the deployed code."""
     def __init__(
         self,
         *,
@@ -3548,7 +3571,7 @@ class GetSpaceResponse(_message.Message):
 
     @_builtins.property
     def failed_upgrades(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailedUpgrade]:
-        """Up to 100 of those documents whose latest upgrade failed."""
+        """The documents counted in `documents` whose latest upgrade failed. At most 100."""
 
     def __init__(
         self,
@@ -3833,10 +3856,12 @@ class ReadHistoryRequest(_message.Message):
     limit: _builtins.int
     """The maximum number of commands to return, from 1 to 1000. 0 means 100."""
     with_record: _builtins.bool
-    """Whether to return `record`, which contains the document's entire state. Use it when reading from the earliest index."""
+    """Whether to return `ReadHistoryResponse.record`, a checkpoint with the document's entire state. Set it when you read from the
+    earliest retained index in order to replay the history.
+    """
     archived: _builtins.bool
-    """Whether to read from the archive the older commands that the node no longer has. A page can then be shorter than `limit`, so
-    continue until a page is empty.
+    """Whether to fall back to the archive for older commands that the node no longer has. A page can then be shorter than `limit`,
+    so continue until a page is empty.
     """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
@@ -3876,7 +3901,7 @@ class ReadHistoryResponse(_message.Message):
     """The earliest retained index."""
     record: _builtins.bytes
     """A checkpoint from near the start of the retained history, on which the later commands can be replayed. Empty if the history
-    is retained from the document's creation, and for later epochs.
+    is retained from the document's creation, or if the request is not for the earliest retained epoch.
     """
     archive_trouble: _builtins.str
     """The error that prevented reading the archive, in which case the response contains only the node's own history. Empty if the
@@ -3947,7 +3972,7 @@ class HistoryCommand(_message.Message):
     answer: _builtins.bytes
     """The result, as JSON."""
     chain: _builtins.bytes
-    """The value of the document's hash chain after the command."""
+    """Always empty. InspectDocument returns the current value of the document's hash chain."""
     code_hash: _builtins.bytes
     """The hash of the bundle that executed the command."""
     seed: _builtins.bytes
@@ -4041,11 +4066,11 @@ class InspectDocumentResponse(_message.Message):
     node_id: _builtins.str
     """The node that served the request."""
     exists: _builtins.bool
-    """Whether this node's replica has a checkpoint of the document."""
+    """Whether this node's replica knows the document. This is also true for a deleted document."""
     record_hash: _builtins.bytes
     """The BLAKE2b-256 digest of the checkpoint's canonical encoding. It is equal on all replicas at the same position."""
     chain: _builtins.bytes
-    """The value of the document's hash chain."""
+    """The document's hash chain: a running hash over its commands' results, which replicas compare to detect divergence."""
     dirty: _builtins.bool
     """Whether the in-memory state is newer than the checkpoint on disk."""
     applied_raft_index: _builtins.int
@@ -4173,9 +4198,9 @@ class ForkDocumentRequest(_message.Message):
     source: _builtins.str
     """The source document as `space/key`, which is recorded in the history."""
     seen_by: _builtins.str
-    """The principal (`agent@authority`) from whose view the state was derived. Empty if the state is complete."""
+    """If `state` contains only what one principal could see, that principal, as `agent@authority`. Empty if the state is complete."""
     code_hash: _builtins.bytes
-    """The hash of the bundle that the state belongs to."""
+    """The hash of the bundle that the source ran at `position`."""
     state: _builtins.bytes
     """The state, as produced by a replay of the source's history."""
     @_builtins.property
@@ -4276,7 +4301,7 @@ class EraseDocumentResponse(_message.Message):
     data until it restarts.
     """
     archive_clear_ms: _builtins.int
-    """The time by which the data is gone from the archive. Even before that time, a restore does not bring it back. 0 if there is
+    """The time by which the data is gone from the archive. Even before that time, a restore omits the erased data. 0 if there is
     no archive or its retention is unlimited.
     """
     archive_keeps: _builtins.bool
@@ -4324,7 +4349,9 @@ class RepairDocumentRequest(_message.Message):
     reason: _builtins.str
     """The reason, which is recorded in the history. 1 to 1024 bytes."""
     thaw: _builtins.bool
-    """Whether to unfreeze a document that was frozen when one of its commands was isolated. If true, the patch may be empty."""
+    """Whether to also unfreeze a document that is frozen because its commands were repeatedly aborted or one of them was isolated.
+    If true, the patch may be empty.
+    """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
         """The document."""
@@ -4401,11 +4428,13 @@ class ListHaltedResponse(_message.Message):
     FROZEN_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def halted(self) -> _containers.RepeatedCompositeFieldContainer[Global___Halted]:
-        """The halted replicas, sorted by shard."""
+        """The halted replicas, parked documents and lagging followers."""
 
     @_builtins.property
     def frozen(self) -> _containers.RepeatedCompositeFieldContainer[_documents_pb2.Document]:
-        """Up to 100 documents that are frozen after aborts or an isolation, in the shards that this node leads."""
+        """Up to 100 frozen documents in the shards that this node leads. The list covers documents whose commands were repeatedly
+        aborted, and documents with an isolated command.
+        """
 
     def __init__(
         self,
@@ -4447,15 +4476,17 @@ class Halted(_message.Message):
     kind: _builtins.str
     """The kind of halt, which determines the remedy. Empty before release 0.4.
 
-    For a halt at a command: `asking` (the node is querying the other replicas), `rebuilding` (from a replica that applied the
-    command), `command` (the command must be isolated), `isolating` (isolation is in progress), `quorum` (too few voters are
-    available to isolate it) or `system` (the command is in shard 0).
+    For a halt at a command: `asking` (the node is querying the other replicas), `rebuilding` (the replica is being rebuilt from
+    one that applied the command), `command` (an operator must isolate the command), `isolating` (isolation is in progress),
+    `quorum` (too few voters are available to isolate it) or `system` (the command is in shard 0).
 
     For other halts: `code` (this node cannot run the bundle), `log` (the log violates Raft's guarantees), `failed` (an internal
-    error), `damaged`, `diverged`, `stalled`, `lost`, `lagging` or `split` (a split is waiting for a parked document). `parked`
-    means that only one document is waiting, because another node may have acknowledged its interrupted command. `only_voter`
-    means that the shard's only voter has lost its log, so the shard must be recovered. `only_copy` means that the only voter's
-    documents are corrupt, so no leader can rebuild them.
+    error), `damaged` (checkpoints are corrupt), `diverged` (a document differs from the other replicas), `stalled` (the replica
+    is waiting for something that it needs, such as code), `lost` (the replica has lost its log), `lagging` (a follower is not
+    accepting entries) or `split` (a split is waiting for a parked document). `parked` means that the replica continues and only
+    one document waits: a command of that document was interrupted, and cannot be aborted yet because another node may have
+    acknowledged it. `only_voter` means that the shard's only voter has lost its log, so the shard must be recovered.
+    `only_copy` means that the only voter's documents are corrupt, so no leader can rebuild them.
     """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
@@ -4552,12 +4583,14 @@ class Divergence(_message.Message):
     channel: _builtins.str
     """The handler of that command."""
     field: _builtins.str
-    """The path of the first field in which the states differ, such as `board/3/owner`. Empty if the states are equal."""
+    """The path of the first field in which the states differ, such as `board/3/owner`. A caller who is neither an operator nor the
+    space's owner receives only the first component. Empty if the states are equal.
+    """
     leader: _builtins.str
     """The shard's leader when the divergence was detected."""
     misled: _builtins.bool
     """Whether that leader was in the minority. If so, the document's current state may contradict responses that the leader sent
-    after that command.
+    after the replicas diverged.
     """
     remedy: Global___Remedy.ValueType
     """The resolution status."""
@@ -4575,14 +4608,14 @@ class Divergence(_message.Message):
 
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
-        """The position of the first command after which the replicas differ. The index is 0 if that command precedes the compared
-        range.
+        """The position of the first command after which the replicas differ. The index is 0 if that command is older than the commands
+        that the replicas compared.
         """
 
     @_builtins.property
     def differs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The parts that differ: `code`, `answer`, `state`, `position`, `sessions` or `frozen`. The value is `history` if later
-        commands made all of these equal again.
+        """The parts that differ: `code` (the command's outcome), `answer` (its result), `state`, `position`, `sessions` (the
+        deduplication table) or `frozen`. The list contains `history` instead if later commands made all of these equal again.
         """
 
     @_builtins.property
@@ -4669,8 +4702,8 @@ class PoisonCommandRequest(_message.Message):
     cause: _builtins.str
     """The reason, which is recorded for auditing."""
     unsafe: _builtins.bool
-    """If true, the command is isolated even if a replica may have applied it. The document's epoch then increases, and acknowledged
-    commands may be lost. If false, such a call fails with ISOLATION_UNSAFE.
+    """If true, the command is isolated even if a replica may have applied it. The document's epoch then increases, and
+    acknowledged commands may be lost. If false, the call fails with ISOLATION_UNSAFE in that case.
     """
     def __init__(
         self,
@@ -4868,7 +4901,7 @@ class ExplainPlacementResponse(_message.Message):
     term: _builtins.int
     """That leader's Raft term."""
     automatic: _builtins.bool
-    """Whether automatic replica placement is enabled on that node."""
+    """Whether automatic replica placement is enabled on the leader of shard 0."""
     settled: _builtins.bool
     """Whether every replica is known to be in its desired place: no shard is moving, waiting, blocked or unknown."""
     standstill: _builtins.str
@@ -4938,8 +4971,8 @@ class ShardPlacement(_message.Message):
     shard_id: _builtins.int
     """The shard ID."""
     state: _builtins.str
-    """The status: `moving`, `dividing` (being split), `waiting` (continues automatically), `blocked` (needs an operator), `busy`
-    (placed correctly but overloaded), `frozen` (paused by an operator) or `unknown` (no report received).
+    """The status: `moving`, `dividing` (being split), `waiting` (will move later without an operator), `blocked` (needs an
+    operator), `busy` (placed correctly but overloaded), `frozen` (paused by an operator) or `unknown` (no report received).
     """
     why: _builtins.str
     """A human-readable description of the current action or wait, and its cause."""
@@ -5199,7 +5232,9 @@ class SurveyReplicasRequest(_message.Message):
 
     @_builtins.property
     def codes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """The hashes of the bundles that the recovery needs and that are missing from the archive."""
+        """The hashes of the bundles that the recovery needs and that are missing from the archive. The response lists those that the
+        node has.
+        """
 
     @_builtins.property
     def archive(self) -> Global___ArchiveQuestion:
@@ -5222,7 +5257,9 @@ Global___SurveyReplicasRequest: _TypeAlias = SurveyReplicasRequest  # noqa: Y015
 
 @_typing.final
 class ArchiveQuestion(_message.Message):
-    """A request for evidence of whether an archive contains this cluster's history."""
+    """A request for evidence of whether an archive was written by this cluster. A recovery must not use an archive whose logs
+    conflict with the surviving replicas.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -5232,7 +5269,7 @@ class ArchiveQuestion(_message.Message):
     """The ID that is stored in the archive. Empty if there is none."""
     @_builtins.property
     def ends(self) -> _containers.RepeatedCompositeFieldContainer[Global___ArchivedEnd]:
-        """For each shard, the last archived entry in the log lineage of the node's replica."""
+        """For each shard, the last entry that the archive has in the timeline of this node's replica."""
 
     def __init__(
         self,
@@ -5276,7 +5313,7 @@ Global___ArchivedEnd: _TypeAlias = ArchivedEnd  # noqa: Y015
 
 @_typing.final
 class ArchiveEvidence(_message.Message):
-    """A node's evidence of whether an archive contains this cluster's history."""
+    """A node's evidence of whether an archive was written by this cluster."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -5286,11 +5323,11 @@ class ArchiveEvidence(_message.Message):
     DIRECTORIES_FIELD_NUMBER: _builtins.int
     LOGS_FIELD_NUMBER: _builtins.int
     shipped: _builtins.bool
-    """Whether a replica has recorded that its log is in this archive."""
+    """Whether a replica on this node has recorded that part of its log was uploaded to this archive."""
     refuted: _builtins.bool
-    """Whether a replica has found a conflicting history in this archive."""
+    """Whether a replica on this node has found that this archive conflicts with its own log."""
     knows_other_history: _builtins.bool
-    """Whether a replica has found a conflicting history in any archive."""
+    """Whether a replica on this node has found such a conflict in any archive."""
     @_builtins.property
     def directories(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeDirectory]:
         """The data directories of all nodes known to this node."""
@@ -5355,7 +5392,7 @@ class LogEvidence(_message.Message):
     shard_id: _builtins.int
     """The shard ID."""
     line: _builtins.int
-    """The lineage of the log. See `SurvivingReplica.line`."""
+    """The timeline of the log. See `SurvivingReplica.line`."""
     committed_index: _builtins.int
     """The index of the last entry that is known to be committed."""
     @_builtins.property
@@ -5380,7 +5417,7 @@ Global___LogEvidence: _TypeAlias = LogEvidence  # noqa: Y015
 
 @_typing.final
 class EntryFingerprint(_message.Message):
-    """A fingerprint that distinguishes the entries that different histories have at the same index."""
+    """A fingerprint of a log entry, used to check whether two logs have the same entry at an index."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -5435,10 +5472,12 @@ class SurveyReplicasResponse(_message.Message):
     shard_map_version: _builtins.int
     """The version of this node's shard map."""
     recorded: _builtins.int
-    """The log index at which the system shard was last recovered, according to its own records, or 0 if it was never recovered."""
+    """The log index at which the system shard was last recovered, according to the cluster metadata, or 0 if it was never
+    recovered.
+    """
     @_builtins.property
     def heard(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The lost nodes that this node considers alive."""
+        """The nodes in the request's `lost` that this node considers alive."""
 
     @_builtins.property
     def barred(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -5446,7 +5485,7 @@ class SurveyReplicasResponse(_message.Message):
 
     @_builtins.property
     def known(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The lost nodes that this node knows of."""
+        """The nodes in the request's `lost` that this node knows of."""
 
     @_builtins.property
     def removed(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -5482,12 +5521,12 @@ class SurveyReplicasResponse(_message.Message):
 
     @_builtins.property
     def agreed(self) -> _containers.RepeatedCompositeFieldContainer[Global___Continuation]:
-        """The continuations in the recovery plans that this node has accepted since it last fenced a node. Empty before release 0.4."""
+        """For each shard, the latest recovery plan that this node has accepted since it last fenced a node. Empty before release 0.4."""
 
     @_builtins.property
     def other_copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___SurvivingReplica]:
-        """The second copy of each shard that this node has twice, because a reserve is set aside. `replicas` has the better copy. Empty
-        before release 0.4.
+        """A node can have two copies of a shard: a replica and a reserve. `replicas` then lists the better source for a recovery, and
+        this field lists the other copy. Empty before release 0.4.
         """
 
     def __init__(
@@ -5553,7 +5592,7 @@ class VerifyReplicaResponse(_message.Message):
     PROBLEM_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
     problem: _builtins.str
-    """A description of how the replica differs from what the survey reported. Empty if this chunk is intact."""
+    """A description of the corruption that was found, or of the replica's absence. Empty if this chunk is intact."""
     after: _builtins.bytes
     """The cursor for the next call. Empty when the check is complete or has found a problem."""
     def __init__(
@@ -5602,7 +5641,9 @@ Global___Ceilings: _TypeAlias = Ceilings  # noqa: Y015
 
 @_typing.final
 class Cession(_message.Message):
-    """A hash range that a surviving replica gives up because the replica predates a split."""
+    """A hash range that a surviving replica must give up. The replica missed a split, so it still holds documents that now belong to
+    another shard.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -5710,7 +5751,7 @@ class SurvivingReplica(_message.Message):
     end: _builtins.int
     """The end of the replica's hash range, exclusive. 0 before release 0.3."""
     line: _builtins.int
-    """The lineage of the replica's log. Each recovery or restore starts a new lineage with a higher number."""
+    """The timeline of the replica's log. Each recovery or restore starts a new timeline with a higher number."""
     silent: _builtins.bool
     """Whether the replica has stopped voting until its node restarts."""
     halted_at: _builtins.int
@@ -5720,21 +5761,25 @@ class SurvivingReplica(_message.Message):
     applied_index: _builtins.int
     """The index of the last entry applied to the replica's state."""
     saved_index: _builtins.int
-    """The index of an entry that a checkpoint includes. If checkpoints are ahead of the log, this is the highest such index."""
+    """A log index that at least one of the replica's checkpoints has reached. If checkpoints are ahead of the replica's log, this
+    is the highest index that any of them has reached.
+    """
     detached: _builtins.bool
-    """Whether the replica counts toward no quorum, because it has lost its log or has no configuration yet."""
+    """Whether the replica counts toward no quorum, because it has lost its log, is a reserve, or has no configuration yet."""
     needs_restart: _builtins.bool
     """Whether the replica is unhealthy for a reason that restarting its node may fix."""
     damaged_through: _builtins.int
-    """The index of the last stored entry, if the entries after `last_index` are unusable because the first of them is corrupt.
-    Otherwise 0.
+    """If the entry after `last_index` is corrupt, the index of the last entry on disk. All entries after `last_index` are then
+    unusable. Otherwise 0.
     """
     loaded: _builtins.bool
-    """Whether an unfinished recovery loaded the replica from the archive."""
+    """Whether an unfinished recovery loaded the replica from the archive or from a reserve."""
     stopped: _builtins.bool
-    """Whether the replica is a reserve or has lost its log, so that a recovery can copy any hash range from it."""
+    """Whether the replica is stopped, because it is a reserve or has lost its log. Its data then no longer changes, so a recovery
+    can copy any hash range from it.
+    """
     lacks_history: _builtins.bool
-    """Whether the replica is still missing a part of its documents' histories."""
+    """Whether the replica has yet to receive part of its documents' histories."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The voters in the latest configuration in the replica's log."""
@@ -5880,8 +5925,9 @@ class BarNodesRequest(_message.Message):
     CONTINUATIONS_FIELD_NUMBER: _builtins.int
     HAS_PLAN_FIELD_NUMBER: _builtins.int
     has_plan: _builtins.bool
-    """Whether `continuations` contains the complete plan. CLIs and gateways before release 0.4 send neither field. In that case,
-    the node rejects the call with INVALID_REQUEST if it has a replica that those releases would misinterpret.
+    """Whether `continuations` contains the complete plan. CLIs and gateways before release 0.4 send neither this field nor
+    `continuations`. Those releases cannot plan for a replica with an incomplete log, so a node that has such a replica rejects
+    their call with INVALID_REQUEST.
     """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -5890,7 +5936,7 @@ class BarNodesRequest(_message.Message):
     @_builtins.property
     def continuations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Continuation]:
         """The recovery plan for the shards that have lost their quorum. The node rejects the call with STALE_CONFIGURATION if it has
-        more recent data than the plan keeps.
+        more recent data than the plan keeps, unless the plan lists the node in `forfeited`.
         """
 
     def __init__(
@@ -5910,7 +5956,9 @@ Global___BarNodesRequest: _TypeAlias = BarNodesRequest  # noqa: Y015
 
 @_typing.final
 class Continuation(_message.Message):
-    """The log from which a shard continues after a quorum recovery."""
+    """One shard's part of a recovery plan: the log from which the shard continues. Each node compares it with its own copies of the
+    shard.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -5929,13 +5977,13 @@ class Continuation(_message.Message):
     hash_end: _builtins.int
     """The end of the shard's hash range, exclusive."""
     log_begin: _builtins.int
-    """The first key hash of the shard whose log is kept, which is this shard or one of its ancestors."""
+    """The start of the hash range of the shard whose log is kept. That is either this shard or a shard from which it was split."""
     line: _builtins.int
-    """The lineage of that log. See `SurvivingReplica.line`."""
+    """The timeline of that log. See `SurvivingReplica.line`."""
     last_term: _builtins.int
     """The term of the last entry in that log."""
     last_index: _builtins.int
-    """The index of the last entry that the source has."""
+    """The highest index in that log or in the checkpoints that belong to it."""
     @_builtins.property
     def forfeited(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes whose replicas have more recent data, which the operator has agreed to discard."""
@@ -5979,7 +6027,7 @@ Global___BarNodesResponse: _TypeAlias = BarNodesResponse  # noqa: Y015
 
 @_typing.final
 class ShardRecovery(_message.Message):
-    """The recovery of one shard from a source replica."""
+    """The plan for recovering one shard. The source replica is the copy from which the shard continues."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -6008,10 +6056,10 @@ class ShardRecovery(_message.Message):
     commit_index: _builtins.int
     """The replica's commit index before the recovery."""
     line: _builtins.int
-    """The log lineage that the recovery starts. 0 means the next one."""
+    """The timeline that the recovery starts. 0 means the replica's current timeline plus one."""
     @_builtins.property
     def vacated(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The voters whose nodes are reachable but have no replica. They are treated as lost."""
+        """The voters whose nodes are reachable but have no usable replica. They are treated as lost."""
 
     @_builtins.property
     def cessions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Cession]:
@@ -6055,9 +6103,13 @@ class RecordRecoveryRequest(_message.Message):
     reason: _builtins.str
     """The reason, which is recorded with the recovery. 1 to 1000 characters."""
     next_shard_id: _builtins.int
-    """The lowest ID for future shards. 0 leaves it unchanged."""
+    """The lowest ID that a future shard may get, so that no ID that the lost nodes assigned is reused. 0 leaves the next ID
+    unchanged.
+    """
     version: _builtins.int
-    """The version above which the cluster metadata continues. If set, the cluster rejects nodes before release 0.4 from then on."""
+    """A lower bound for future versions of the cluster metadata, so that no version that the lost nodes used is reused. If set,
+    the cluster rejects nodes of releases before 0.4 from then on.
+    """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The lost nodes."""
@@ -6179,14 +6231,15 @@ class InstallArchivedRequest(_message.Message):
     first: _builtins.bool
     """Whether this is the first call. If true, the node discards the checkpoints from earlier calls."""
     reserve_of: _builtins.int
-    """If nonzero, the node takes the next records from its own stopped replica of this shard, instead of `records`. After the last
-    ones, it installs them with that replica's later entries.
+    """If nonzero, the ID of a shard of which the node has a stopped replica. The node then ignores `records`, and copies the next
+    checkpoints from that replica. After it has copied the last ones, it installs all of them, together with the later entries
+    in that replica's log.
     """
     after: _builtins.bytes
     """The `after` value of the previous response, if `reserve_of` is set. Empty in the first such call."""
     @_builtins.property
     def recovery(self) -> Global___ShardRecovery:
-        """The shard to recover. Its `source` is the node that serves the request."""
+        """The recovery plan for the shard. Its `source` must be the node that serves the request."""
 
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___ArchivedRecord]:
@@ -6198,8 +6251,8 @@ class InstallArchivedRequest(_message.Message):
 
     @_builtins.property
     def continuation(self) -> Global___Continuation:
-        """The extent of the base backup and the entries that follow it. The node rejects the call with STALE_CONFIGURATION if it has
-        more recent data.
+        """The log from which the shard continues: the base backup and the entries that follow it. The node rejects the call with
+        STALE_CONFIGURATION if it has more recent data than that log.
         """
 
     def __init__(
@@ -6263,11 +6316,11 @@ class ArchivedBase(_message.Message):
     LINES_FIELD_NUMBER: _builtins.int
     STAGED_FIELD_NUMBER: _builtins.int
     index: _builtins.int
-    """The index through which the checkpoints include all entries."""
+    """The log index that every checkpoint in the base backup has reached."""
     term: _builtins.int
     """The term of that entry."""
     through: _builtins.int
-    """The highest index that any checkpoint can include."""
+    """The highest log index that any of the checkpoints may have reached."""
     time_ms: _builtins.int
     """The shard's time, in Unix milliseconds."""
     staged: _builtins.int
@@ -6278,7 +6331,7 @@ class ArchivedBase(_message.Message):
 
     @_builtins.property
     def lines(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The log lineage that each of those recoveries started."""
+        """The timeline that each of those recoveries started."""
 
     def __init__(
         self,
@@ -6307,7 +6360,7 @@ class InstallArchivedResponse(_message.Message):
 
     AFTER_FIELD_NUMBER: _builtins.int
     after: _builtins.bytes
-    """The position from which the next call with `reserve_of` continues. Empty when the replica is installed."""
+    """The cursor from which the next call with `reserve_of` continues. Empty when the replica is installed."""
     def __init__(
         self,
         *,
@@ -6340,13 +6393,17 @@ class AppendArchivedRequest(_message.Message):
     recovered: _builtins.int
     """The log index of the shard's last recovery before these entries, or 0 if there was none."""
     first_index: _builtins.int
-    """The index of the first entry. The replica must already have the preceding entry, or these entries themselves."""
+    """The index of the first entry. The replica's log must reach at least the preceding entry. It may already contain these
+    entries.
+    """
     term: _builtins.int
     """The term of the entries."""
     line: _builtins.int
-    """If nonzero, the first entry records an earlier recovery, which started this log lineage."""
+    """If the first entry records an earlier recovery, the timeline that this recovery started. Otherwise 0."""
     staged: _builtins.bool
-    """Whether the entries follow a base backup that is not yet installed. The node keeps them in memory until it is."""
+    """Whether the entries follow a base backup that is not yet installed. The node keeps them in memory until the base backup is
+    installed.
+    """
     @_builtins.property
     def payloads(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """The contents of the entries, as stored in the archive."""
@@ -6401,7 +6458,7 @@ class RecoverShardRequest(_message.Message):
     RECOVERY_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def recovery(self) -> Global___ShardRecovery:
-        """The shard to recover. Its `source` is the node that serves the request."""
+        """The recovery plan for the shard. Its `source` must be the node that serves the request."""
 
     def __init__(
         self,
@@ -6548,8 +6605,9 @@ class AddAuthorityRequest(_message.Message):
     reason: _builtins.str
     """The reason, which is recorded in the access change log."""
     issuer: _builtins.str
-    """The OpenID Connect issuer that signs the users' tokens, exactly as it appears in the tokens. Empty if the cluster signs them.
-    Repeating the call with the same issuer updates the following fields. A name can never be reassigned to another issuer.
+    """The OpenID Connect issuer that signs the users' tokens, exactly as it appears in the tokens. Empty if the cluster signs
+    them. Repeating the call with the same issuer updates the authority with the fields below. A name can never be reassigned to
+    another issuer.
     """
     audience: _builtins.str
     """The audience (`aud` claim) that the tokens must have."""
@@ -6558,12 +6616,12 @@ class AddAuthorityRequest(_message.Message):
     ca: _builtins.str
     """The CA certificate (PEM) with which nodes verify the issuer's certificate. If empty, nodes use the public CAs."""
     anonymous: _builtins.bool
-    """If true, the authority has no tokens. HTTP requests without a token act as its user `anyone`, but only in `spaces`. An empty
-    `spaces` then allows none.
+    """If true, the authority has no tokens and a single user, `anyone`. HTTP requests without a token act as that user, but only
+    in the spaces listed in `spaces`. If `spaces` is empty, every request needs a token.
     """
     client_id: _builtins.str
-    """The client ID with which the pages of these spaces log users in at the issuer. Empty if the pages obtain tokens with their
-    own code.
+    """The OAuth client ID that web pages served from `spaces` use to log users in at the issuer. Empty if the pages obtain tokens
+    with their own code.
     """
     @_builtins.property
     def spaces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -6990,7 +7048,7 @@ class RegisteredAuthority(_message.Message):
     audience: _builtins.str
     """The audience (`aud` claim) that the tokens must have."""
     anonymous: _builtins.bool
-    """Whether the authority's only user represents clients without a token."""
+    """Whether the authority is anonymous: clients without a token act as its only user, `anyone`."""
     client_id: _builtins.str
     """The client ID with which pages log users in at the issuer."""
     @_builtins.property

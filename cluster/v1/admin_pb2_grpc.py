@@ -337,7 +337,7 @@ class AdminServiceServicer:
     """
 
     def GetStatus(self, request, context):
-        """Returns a summary of the cluster's health.
+        """Returns a summary of the cluster's health, as the serving node sees it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -367,18 +367,18 @@ class AdminServiceServicer:
 
     def ExplainNode(self, request, context):
         """Explains why the serving node considers another node alive, suspect or dead: which nodes suspected it, when, and which
-        network paths reach it. Each node has its own view, so query every node to compare them. Returns NOT_FOUND (reason
-        UNKNOWN_NODE) if the serving node has never seen that node.
+        network paths reach it. Each node runs its own failure detector, so query every node to compare the results. Returns
+        NOT_FOUND (reason UNKNOWN_NODE) if the serving node has never seen the node in the request.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangeStanding(self, request, context):
-        """Sets the membership state of a node. If the change is blocked, nothing changes and the response lists the blockers. A
-        decommissioning node is removed permanently as soon as it has no replicas. Returns NOT_FOUND (reason UNKNOWN_NODE),
-        FAILED_PRECONDITION (reason NODE_REMOVED), or ABORTED (reason STALE_REGISTRY) if the membership changed concurrently. Retry
-        after ABORTED.
+        """Sets the membership state of a node. If a shard depends on the node, for example for its quorum, nothing changes and the
+        response lists that shard as a blocker. A decommissioning node is removed permanently as soon as it has no replicas. Returns
+        NOT_FOUND (reason UNKNOWN_NODE), FAILED_PRECONDITION (reason NODE_REMOVED), or ABORTED (reason STALE_REGISTRY) if the
+        membership changed concurrently. Retry after ABORTED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -411,10 +411,11 @@ class AdminServiceServicer:
 
     def MoveReplica(self, request, context):
         """Performs the next step of moving a replica from one node to another, and reports what it did or is waiting for. Forwarded to
-        the shard leader. Repeat the call until `done` is true. Each call starts from the current configuration, so a move can resume
-        at any stage and under any leader. A call after completion has no effect. Returns NOT_FOUND (reasons UNKNOWN_SHARD,
-        UNKNOWN_NODE), or FAILED_PRECONDITION with reason INVALID_MOVE if the current replicas do not match the request, or with
-        reason NODE_DOWN if the move has not begun and the target node appears to be dead.
+        the shard leader. Repeat the call until `done` is true. Each call starts from the current configuration, so a move can
+        resume at any stage and under any leader. A call after completion has no effect. Returns NOT_FOUND (reasons UNKNOWN_SHARD,
+        UNKNOWN_NODE) if the shard or a node does not exist. Returns FAILED_PRECONDITION with reason INVALID_MOVE if the current
+        replicas do not match the request, or with reason NODE_DOWN if the move has not begun and the target node appears to be
+        dead.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -423,33 +424,35 @@ class AdminServiceServicer:
     def TransferLeader(self, request, context):
         """Transfers a shard's leadership to another voter, and returns when the transfer has succeeded or failed. Forwarded to the
         shard leader. Returns FAILED_PRECONDITION with reason INVALID_MOVE if the target is not a voter of the shard, or with reason
-        NODE_DOWN if it appears to be dead.
+        NODE_DOWN if the target appears to be dead.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SplitShard(self, request, context):
-        """Schedules the split of a shard into two, and reports the progress. The shard's current leader performs the split. The call is
-        idempotent: repeat it with the same `at` until `divided` is true. If `at` is unset, the leader chooses the midpoint of the
-        shard's data. Returns NOT_FOUND (reason UNKNOWN_SHARD), or FAILED_PRECONDITION (reason INVALID_SPLIT) if the shard cannot be
-        split at that hash or is already being split at another.
+        """Schedules the split of a shard into two, and reports the progress. The shard's current leader performs the split. The call
+        is idempotent: repeat it with the same `at` until `divided` is true. If `at` is unset, the leader chooses the midpoint of
+        the shard's data. Returns NOT_FOUND (reason UNKNOWN_SHARD), or FAILED_PRECONDITION (reason INVALID_SPLIT) if the shard
+        cannot be split at that hash or is already being split at a different hash.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SurveyReplicas(self, request, context):
-        """Reports the state of all replicas on this node, and which of the supposedly lost nodes it can still reach. A quorum recovery
-        is planned from these reports. Read-only.
+        """Reports the state of all replicas on this node, and which of the nodes that the operator has declared lost it can still
+        reach. `moot shards recover` plans a quorum recovery (a recovery from permanent quorum loss) from the reports of all
+        surviving nodes. Read-only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def VerifyReplica(self, request, context):
-        """Checks the next chunk of a recovery's source replica for corruption. If the check finds corruption, the replica stops, as it
-        does after any corrupt read, and later surveys report it.
+        """Checks one chunk of this node's replica for corruption, before a recovery continues the shard from that replica. If the
+        check finds corruption, the replica stops, as it does after any corrupt read, and later SurveyReplicas calls report the
+        corruption.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -457,7 +460,7 @@ class AdminServiceServicer:
 
     def BarNodes(self, request, context):
         """Permanently fences the given nodes: this node rejects all further messages from them. This is the first step of a quorum
-        recovery, and it is irreversible. Fails if this node can still reach one of them.
+        recovery, and it is irreversible. Fails if this node can still reach one of the given nodes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -473,15 +476,15 @@ class AdminServiceServicer:
 
     def InstallCode(self, request, context):
         """Stores a bundle from the cluster's archive on this node, before a recovery installs documents or entries that need it.
-        Returns when the bundle is durable. Fails unless this node has fenced other nodes.
+        Returns when the bundle is durable. Fails outside a recovery, that is, if this node has not fenced any node with BarNodes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InstallArchived(self, request, context):
-        """Replaces or creates this node's replica of a shard that has lost its quorum, using a base backup from the cluster's archive.
-        Fails unless the shard has no quorum without the nodes that this node has fenced.
+        """Replaces or creates this node's replica of a shard that has lost its quorum, using a base backup from the cluster's archive
+        or a stopped replica on this node. Fails if the voters that this node has not fenced still form a quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -489,7 +492,7 @@ class AdminServiceServicer:
 
     def AppendArchived(self, request, context):
         """Appends entries from the cluster's archive to this node's replica of a shard that has lost its quorum. Returns when the
-        entries are durable. Fails unless the shard has no quorum without the nodes that this node has fenced.
+        entries are durable. Fails if the voters that this node has not fenced still form a quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -497,8 +500,7 @@ class AdminServiceServicer:
 
     def RecoverShard(self, request, context):
         """Makes this node's replica the only voter of a shard that has lost its quorum, and returns when the replica serves requests.
-        Entries that only the lost replicas had are lost. Fails unless the shard has no quorum without the nodes that this node has
-        fenced.
+        Entries that only the lost replicas had are lost. Fails if the voters that this node has not fenced still form a quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -530,7 +532,8 @@ class AdminServiceServicer:
 
     def ReleaseAlarms(self, request, context):
         """Resumes alarms and the dispatch of asks in a cluster that was restored from an archive. Both are suspended until this call.
-        Call it again to change the rate. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the cluster was not restored.
+        Overdue alarms fire at the rate in the request, which a later call can change. Returns INVALID_ARGUMENT (reason
+        INVALID_REQUEST) if the cluster was not restored.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -538,16 +541,16 @@ class AdminServiceServicer:
 
     def FinishUpgrade(self, request, context):
         """Finalizes a rolling upgrade: the cluster switches to the behavior of the serving node's release, and rejects nodes of older
-        releases from then on. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) while such a node is connected.
+        releases from then on. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) while a node of an older release is connected.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetDocumentSpeed(self, request, context):
-        """Slows down document time (the time that handlers see) on the serving node while it is ahead of the wall clocks, so that the
-        two converge sooner. The speed is reset when they converge or the node restarts. Returns INVALID_ARGUMENT (reason
-        INVALID_REQUEST) if the speed is out of range.
+        """Sets how fast document time (the time that handlers see) advances on the serving node while document time is ahead of the
+        wall clocks. The lower the speed, the sooner the clocks catch up. The speed returns to its default when they have caught up
+        or the node restarts. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the speed is out of range.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -591,15 +594,17 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetUsage(self, request, context):
-        """Returns the balance of a space, and its usage in the shards that this node has led since it started.
+        """Returns the balance of a space, and the steps that the space has used on the serving node since that node started. To get
+        the usage of the whole cluster, add up the responses of all nodes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ConfigureSpace(self, request, context):
-        """Atomically changes settings of a space. Returns INVALID_ARGUMENT (reason INVALID_SETTING, with `setting` and `legal` in the
-        details) if any setting is invalid, or NOT_FOUND (reason UNKNOWN_SPACE) if the space does not exist.
+        """Atomically changes settings of a space. Returns INVALID_ARGUMENT (reason INVALID_SETTING, with the setting's name in the
+        detail `setting` and its valid values in `legal`) if any setting is invalid, or NOT_FOUND (reason UNKNOWN_SPACE) if the
+        space does not exist.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -657,29 +662,31 @@ class AdminServiceServicer:
 
     def RepairDocument(self, request, context):
         """Atomically applies a patch to a document's state as one command, without running any of the document's code. The history
-        records the caller and the reason, and viewers receive the change. If the response is lost, `expected` makes a retry safe.
-        Returns INVALID_ARGUMENT (reasons INVALID_PATCH, which identifies the operation, TOO_LARGE, INVALID_REQUEST), ABORTED (reason
-        POSITION_MOVED, with `current` in the details), NOT_FOUND, or FAILED_PRECONDITION (reason DOCUMENT_FROZEN) if the document's
-        replicas have diverged.
+        records the caller and the reason, and viewers receive the change. Set `expected` so that a retry after a lost response
+        cannot apply the patch twice. Returns INVALID_ARGUMENT (reason INVALID_PATCH, TOO_LARGE or INVALID_REQUEST) for an invalid
+        request; INVALID_PATCH identifies the operation that failed. Returns ABORTED (reason POSITION_MOVED, with `current` in the
+        details) if the document is not at `expected`, NOT_FOUND if it does not exist, or FAILED_PRECONDITION (reason
+        DOCUMENT_FROZEN) if the document's replicas have diverged.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ThawDocument(self, request, context):
-        """Unfreezes a document whose replicas have diverged with no majority. One command installs the chosen replica's checkpoint on
-        all replicas and discards their previous state. The document continues in a later epoch, and viewers receive a full view.
-        Returns INVALID_ARGUMENT with reason INVALID_REQUEST if the document is not frozen or the checkpoint is invalid, or with
-        reason TOO_LARGE above 2 MiB.
+        """Unfreezes a document whose replicas have diverged so that no majority of them agrees. One command installs the chosen
+        replica's checkpoint on all replicas and discards their previous state. The document continues in a later epoch, and viewers
+        receive a full view. Returns INVALID_ARGUMENT with reason INVALID_REQUEST if the document is not frozen or the checkpoint is
+        invalid, or with reason TOO_LARGE if the checkpoint exceeds 2 MiB.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ForkDocument(self, request, context):
-        """Creates a document from a past state of another document, as one command. The constructor and the gate do not run, and no
-        alarms or asks are activated. Returns ALREADY_EXISTS if the key is in use, or INVALID_ARGUMENT with reason INVALID_REQUEST
-        (for example, if the code was never deployed to the space) or with reason TOO_LARGE above 2 MiB.
+        """Creates a document from a past state of another document, as one command. The constructor and the gate do not run, and the
+        alarms and asks in the copied state stay inactive. Returns ALREADY_EXISTS if the key is in use. Returns INVALID_ARGUMENT
+        with reason TOO_LARGE if the state exceeds 2 MiB, or with reason INVALID_REQUEST if, for example, the source's code was
+        never deployed to the target space.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -696,7 +703,8 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListHalted(self, request, context):
-        """Lists the replicas that have stopped applying their log. Node-local.
+        """Lists this node's replicas that have stopped applying their log, and its parked and frozen documents. For the shards that
+        this node leads, it also lists the followers that are not accepting entries. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -710,15 +718,15 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PoisonCommand(self, request, context):
-        """Isolates a poison command that crashes nodes. Every replica skips the command with the result POISONED, and its document is
-        frozen. The call is audited.
+        """Isolates a poison command: one that has halted a replica or parked a document on the serving node. Every replica skips the
+        command with the result POISONED, and its document is frozen. The call is audited.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Checkpoint(self, request, context):
-        """Writes checkpoints of all dirty documents so that the log can be truncated. Node-local.
+        """Writes a checkpoint of every document that has changed since its last one, so that the log can be truncated. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -734,8 +742,8 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def AddAuthority(self, request, context):
-        """Registers an authority (identity provider), such as `staff` in alice@staff. Either the cluster signs the tokens of its users,
-        or it accepts tokens from an OpenID Connect issuer. In a plain cluster, this method and all following methods return
+        """Registers an authority (identity provider), such as `staff` in alice@staff. The tokens of the authority's users are signed
+        either by the cluster or by an OpenID Connect issuer. In a plain cluster, this method and all following methods return
         INVALID_ARGUMENT (reason INVALID_REQUEST).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

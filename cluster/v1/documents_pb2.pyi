@@ -14,12 +14,12 @@ that preserves the order of pipelined sends across a node failure.
 Clients authenticate with the request metadata `authorization: Bearer TOKEN`. A plain cluster has no tokens and trusts the
 metadata `moot-principal: alice@acme`, which a gateway accepts only on the loopback interface.
 
-The unary methods and `Watch` report an error as a canonical gRPC status with a `google.rpc.ErrorInfo` in its details. Its
-domain is "moot", its `reason` is the same as `Error.reason`, and its metadata contains `retryable`, `applied`,
-`retry_after_ms` and the error's own details. The status also has a `google.rpc.RetryInfo` if the request can be retried, and a
-`google.rpc.BadRequest` if one field is invalid. If the caller's deadline expires first, the status is DEADLINE_EXCEEDED, and
-`applied` indicates whether state may have changed. A session reports the same errors as an `Error` message in the operation's
-reply.
+The unary methods and `Watch` report an error as a canonical gRPC status with a `google.rpc.ErrorInfo` in its details. The
+`ErrorInfo` has the domain "moot" and the same `reason` as `Error.reason`. Its metadata contains `retryable`, `applied`,
+`retry_after_ms` and the error's own details. The status also has a `google.rpc.RetryInfo` if the request can be retried, and
+a `google.rpc.BadRequest` if one field is invalid. If the caller's deadline expires first, the status is DEADLINE_EXCEEDED,
+and `applied` indicates whether state may have changed. A session reports the same errors as an `Error` message in the
+operation's reply.
 
 In addition to the limits on individual fields, a gateway enforces the following limits. A request that exceeds one of them
 fails with TOO_LARGE and must be changed:
@@ -119,8 +119,8 @@ class Position(_message.Message):
     EPOCH_FIELD_NUMBER: _builtins.int
     INDEX_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
-    """The document's generation number. It increases when the history is truncated or replaced: on re-creation after a delete, on a
-    restore, or on an unsafe recovery.
+    """The document's generation number. It increases when the history is truncated or replaced: on re-creation after a delete, on
+    a restore, or on a recovery that may have lost commands.
     """
     index: _builtins.int
     """The document's own command counter, which is unrelated to the Raft index."""
@@ -245,7 +245,7 @@ class CreateRequest(_message.Message):
     """The parameters of the constructor, as a JSON object. Empty means `{}`."""
     idempotency_key: _builtins.bytes
     """An optional key of 1 to 64 bytes, scoped to the principal. Requests with the same key execute only once within five minutes.
-    A retry returns the original result, or OUTCOME_UNKNOWN if the document no longer has it.
+    A retry returns the original result, or fails with OUTCOME_UNKNOWN if the document has evicted that result.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -310,7 +310,7 @@ class SendRequest(_message.Message):
     """The parameters of the handler, as a JSON object. Empty means `{}`."""
     idempotency_key: _builtins.bytes
     """An optional key of 1 to 64 bytes, scoped to the principal. Requests with the same key execute only once within five minutes.
-    A retry returns the original result, or OUTCOME_UNKNOWN if the document no longer has it.
+    A retry returns the original result, or fails with OUTCOME_UNKNOWN if the document has evicted that result.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -373,9 +373,9 @@ class ReadRequest(_message.Message):
     consistency: Global___Consistency.ValueType
     """The consistency level of the read."""
     arguments: _builtins.bytes
-    """The arguments for parameterized views and table windows, as a JSON object of at most 4096 bytes: `{view: {parameter: value},
-    table: {"latest": rows}}`. Empty means `{}`. The read fails with INVALID_ARGUMENTS if the document has no such view or
-    parameter.
+    """The view arguments, as a JSON object of at most 4096 bytes. A member `name: {parameter: value}` passes parameters to the
+    computed view with that name. A member `name: {"latest": n}` limits the table with that name to its latest n rows. Empty
+    means `{}`. The read fails with INVALID_ARGUMENTS if the document has no such view or parameter.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -515,7 +515,7 @@ class DeleteRequest(_message.Message):
     IDEMPOTENCY_KEY_FIELD_NUMBER: _builtins.int
     idempotency_key: _builtins.bytes
     """An optional key of 1 to 64 bytes, scoped to the principal. Requests with the same key execute only once within five minutes.
-    A retry returns the original result, or OUTCOME_UNKNOWN if the document no longer has it.
+    A retry returns the original result, or fails with OUTCOME_UNKNOWN if the document has evicted that result.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -688,13 +688,15 @@ class AggregateResponse(_message.Message):
     DOCUMENTS_FIELD_NUMBER: _builtins.int
     LEFT_OUT_FIELD_NUMBER: _builtins.int
     value: _builtins.bytes
-    """The measures by name, as a JSON object."""
+    """The aggregate's results, such as counts and sums, as a JSON object keyed by name."""
     complete: _builtins.bool
     """Whether all documents run the latest code deployed for them. It is false for some time after a deployment."""
     documents: _builtins.int
     """The number of documents included in the result."""
     left_out: _builtins.int
-    """The number of documents omitted because their code does not have the export yet or the export failed."""
+    """The number of documents that are omitted, either because their code does not declare the aggregate's export yet, or because
+    computing the export failed.
+    """
     def __init__(
         self,
         *,
@@ -726,8 +728,8 @@ class FindRequest(_message.Message):
     """The aggregate's class and the name of its index, such as `Market.listed`."""
     page: _builtins.bytes
     """The page specification, as a JSON object whose members are all optional. `where` gives values for the leading index fields,
-    by name. `start` (inclusive) and `stop` (exclusive) bound the next field. `limit` is the page size, 100 by default. `reverse`
-    reverses the order. `after` is the `next` value of the previous page.
+    by name. `start` (inclusive) and `stop` (exclusive) bound the first index field that `where` does not specify. `limit` is
+    the page size, 100 by default. `reverse` reverses the order. `after` is the `next` value of the previous page.
     """
     def __init__(
         self,
@@ -757,7 +759,9 @@ class FindResponse(_message.Message):
     rows: _builtins.bytes
     """The documents in index order, as a JSON array of `{"document": key, "value": export}`."""
     next: _builtins.str
-    """The cursor to pass as `after` for the next page. All other members except `limit` must stay the same. Empty on the last page."""
+    """The cursor to pass as `after` for the next page. The rest of the page specification, except `limit`, must stay the same.
+    Empty on the last page.
+    """
     complete: _builtins.bool
     """Whether all documents run the latest code deployed for them. It is false for some time after a deployment."""
     left_out: _builtins.int
@@ -821,7 +825,7 @@ class FeedResponse(_message.Message):
     MORE_FIELD_NUMBER: _builtins.int
     changes: _builtins.bytes
     """The changes, as a JSON array of `{"document": key, "value": export}`. The value is null if the document was deleted or no
-    longer participates in the aggregate.
+    longer exports a value to the aggregate.
     """
     after: _builtins.str
     """The token to pass as `after` in the next request."""
@@ -976,7 +980,7 @@ class AnswerRequest(_message.Message):
     """The answer, as JSON of the type that the ask's handler accepts."""
     idempotency_key: _builtins.bytes
     """An optional key of 1 to 64 bytes, scoped to the principal. Requests with the same key execute only once within five minutes.
-    A retry returns the original result, or OUTCOME_UNKNOWN if the document no longer has it.
+    A retry returns the original result, or fails with OUTCOME_UNKNOWN if the document has evicted that result.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -1071,7 +1075,7 @@ class RefuseResponse(_message.Message):
     POSITION_FIELD_NUMBER: _builtins.int
     PAYLOAD_FIELD_NUMBER: _builtins.int
     payload: _builtins.bytes
-    """The result of the handler that was notified, as JSON."""
+    """The result of the ask's handler, which runs when the ask is declined, as JSON."""
     @_builtins.property
     def position(self) -> Global___Position:
         """The position of the command that closed the ask."""
@@ -1145,9 +1149,10 @@ class WorkOpen(_message.Message):
     expires is dispatched again.
     """
     undoes: _builtins.bool
-    """Whether the worker also accepts undo asks. A document issues an undo ask to return an answer that it accepted and later
-    discarded. Its ID is `undo:` followed by the ID of the original ask, and its request is `{"request": ..., "value": ...}`. Any
-    answer closes it.
+    """Whether the worker also accepts undo asks. A document issues an undo ask when it has accepted an answer but discards it
+    unused, so that the worker can reverse its side effect. The ID of an undo ask is `undo:` followed by the ID of the original
+    ask. Its request is `{"request": ..., "value": ...}`, with the original request and the discarded answer. Any answer closes
+    an undo ask.
     """
     def __init__(
         self,
@@ -1250,7 +1255,7 @@ class LeasedAsk(_message.Message):
     deadline_ms: _builtins.int
     """The time at which the ask expires if it is unanswered, in Unix milliseconds."""
     attempt: _builtins.int
-    """The number of this delivery attempt, starting at 1. It restarts when the shard's leader changes."""
+    """The number of this delivery attempt, starting at 1. The count restarts when the shard's leader changes."""
     age_ms: _builtins.int
     """The time since the current leader first dispatched the ask, in milliseconds."""
     traceparent: _builtins.str
@@ -1304,8 +1309,8 @@ class SessionRequest(_message.Message):
 
     @_builtins.property
     def sends(self) -> _containers.RepeatedCompositeFieldContainer[Global___SendRun]:
-        """Batches of messages to one document each, in a compact encoding. They execute after `operations`. Supported only if the
-        gateway sets `Opened.takes_runs`.
+        """Batches of messages in a compact encoding. Each batch is addressed to one document. They execute after `operations`.
+        Supported only if the gateway sets `Opened.takes_runs`.
         """
 
     @_builtins.property
@@ -1531,8 +1536,9 @@ Global___SendRun: _TypeAlias = SendRun  # noqa: Y015
 
 @_typing.final
 class Open(_message.Message):
-    """A request to open a session. A client that reconnects, to any node, reopens the same session. If a document has evicted the
-    session (OUTCOME_UNKNOWN with the detail `expected` equal to 0), the client must use a new session for that document.
+    """A request to open a session. A client that reconnects, to any node, reopens the same session. A document remembers a limited
+    number of sessions. If it has evicted this one, writes fail with OUTCOME_UNKNOWN and the detail `expected` equal to 0, and the
+    client must use a new session for that document.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1542,19 +1548,19 @@ class Open(_message.Message):
     TAKES_RUNS_FIELD_NUMBER: _builtins.int
     RESUMES_FIELD_NUMBER: _builtins.int
     session: _builtins.bytes
-    """The session ID: a 16-byte UUID version 7 (RFC 9562), whose timestamp gives documents the session's age. If the timestamp is
-    ahead of the gateway's clock, the call fails with INVALID_ARGUMENT and the detail `ahead_ms`. Writes are deduplicated by
-    session ID and principal, so no other principal can retrieve their results.
+    """The session ID: a 16-byte UUID version 7 (RFC 9562), whose timestamp lets a document distinguish a new session from one that
+    it may have evicted. If the timestamp is ahead of the gateway's clock, the call fails with INVALID_ARGUMENT and the detail
+    `ahead_ms`. Writes are deduplicated by session ID and principal, so no other principal can retrieve their results.
     """
     client_name: _builtins.str
     """The client's name and version for diagnostics, such as `moot-python/0.1`."""
     takes_runs: _builtins.bool
     """Whether the client supports `ReplyRun`."""
     resumes: _builtins.bool
-    """Whether the client resumes after a lost connection. Applies only to WebSocket connections; gRPC ignores it. A resuming client
-    reopens this session and each watch under the same ID, and never reuses an operation ID. In return, the gateway keeps its
-    watches open for 5 seconds after a lost connection, so the watched documents see no disconnect. Fails with PERMISSION_DENIED
-    if the session belongs to another principal.
+    """Whether the client resumes after a lost connection. Applies only to WebSocket connections; gRPC ignores it. A resuming
+    client reopens this session and each watch under the same ID, and never reuses an operation ID. In return, the gateway keeps
+    the client's watches open for 5 seconds after a lost connection, so the watched documents see no disconnect. Resuming fails
+    with PERMISSION_DENIED if the session belongs to another principal.
     """
     def __init__(
         self,
@@ -1603,8 +1609,8 @@ class Operation(_message.Message):
     `expected`).
     """
     acked_through: _builtins.int
-    """For `create`, `send`, `delete` and `answer`, the sequence number through which the client no longer needs this document's
-    results.
+    """For `create`, `send`, `delete` and `answer`, an acknowledgment: the document may discard its stored results for this
+    session's writes up to and including this sequence number.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -1779,14 +1785,17 @@ class Read(_message.Message):
     """
     upload: _builtins.bytes
     """If set, the operation uploads a chunk of a file larger than 256 KiB instead of reading. The value is the JSON object `{"id",
-    "size", "offset", "data": base64}`, where `id` is 32 unguessable hexadecimal digits and `size` is the size of the whole file.
-    First send it without `offset` and `data` to request permission. Then send the 256 KiB chunks in order, each after the reply
-    `{"upload": id}` to the previous request. Finally, send `offset` equal to `size`, which returns `{"hash", "size", "upload"}`.
-    With `"media_type"` added, that object is valid as a message parameter for one hour.
+    "size", "offset", "data": base64}`, where `id` is 32 unguessable hexadecimal digits and `size` is the size of the whole
+    file. First send it without `offset` and `data` to request permission. Then send the 256 KiB chunks in order, each after the
+    reply `{"upload": id}` to the previous request. Finally, send `offset` equal to `size`, which returns `{"hash", "size",
+    "upload"}`. To pass the file to a handler, add `"media_type"` to that object and use it as a message parameter within one
+    hour.
     """
     @_builtins.property
     def at_least(self) -> Global___Position:
-        """The minimum position at any consistency level, normally the latest position that the session has seen."""
+        """The minimum position that the read must reflect, whatever the consistency level. It is normally the latest position that the
+        session has seen.
+        """
 
     def __init__(
         self,
@@ -1904,10 +1913,11 @@ Global___Watch: _TypeAlias = Watch  # noqa: Y015
 
 @_typing.final
 class Present(_message.Message):
-    """An operation that publishes an ephemeral presence value, such as a cursor position, to a document's other viewers while a watch
-    is open. The document's class must have a `Presence` field. The value is not logged. It appears in views as `{field:
-    {connection: value}}`, where the connection name starts with the principal. Above 30 updates per second, only the latest value
-    is delivered. A value that does not match the field's type fails with INVALID_PAYLOAD, and no value is shown.
+    """An operation that publishes an ephemeral presence value, such as a cursor position, to a document's other viewers while a
+    watch is open. The document's class must have a `Presence` field. The value is not logged. It appears in views as `{field:
+    {connection: value}}`, where `connection` identifies the publishing viewer's connection and starts with that viewer's
+    principal. Above 30 updates per second, only the latest value is delivered. A value that does not match the field's type fails
+    with INVALID_PAYLOAD, and no value is shown.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -2082,8 +2092,8 @@ class Opened(_message.Message):
     principal: _builtins.str
     """The principal as which the gateway authenticated the client."""
     token_expires_ms: _builtins.int
-    """The expiration time of the stream's token on the clock of `time_ms`, or 0 in a plain cluster. Renew the token after three
-    quarters of its remaining lifetime.
+    """The expiration time of the stream's token by the gateway's clock (see `time_ms`), or 0 in a plain cluster. Renew the token
+    after three quarters of its remaining lifetime.
     """
     takes_users: _builtins.bool
     """Whether the gateway supports `Sessions`."""
@@ -2237,7 +2247,8 @@ class Reply(_message.Message):
     """The ID of the operation."""
     payload: _builtins.bytes
     """The result. For `create`, `send` and `answer`, the handler's result. For `add`, the tally's value. For `read`, the view. For
-    `watch`, the connection's name in the document, as a JSON string. Empty for other operations and on error.
+    `watch`, the name under which the document knows this connection, for example in presence values, as a JSON string. Empty
+    for other operations and on error.
     """
     @_builtins.property
     def position(self) -> Global___Position:

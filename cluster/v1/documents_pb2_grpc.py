@@ -154,7 +154,8 @@ class DocumentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def List(self, request, context):
-        """Lists the documents of a space, one page at a time. Returns PERMISSION_DENIED if the caller may not list the space's keys.
+        """Lists the documents of a space, one page at a time. Returns PERMISSION_DENIED if the caller is not allowed to list the
+        space's keys.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -170,9 +171,9 @@ class DocumentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Find(self, request, context):
-        """Lists the documents of a space in index order, one page at a time. Each page is a separate read that reflects every write
-        acknowledged before it. Fails with INVALID_REQUEST if the index does not exist or the page specification does not match it,
-        or with PERMISSION_DENIED if the aggregate's gate denies the caller.
+        """Lists the documents of a space in the order of a secondary index that an aggregate declares, one page at a time. Each page
+        is a separate read that reflects every write acknowledged before it. Fails with INVALID_REQUEST if the index does not exist
+        or the page specification does not match it, or with PERMISSION_DENIED if the aggregate's gate denies the caller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -180,10 +181,10 @@ class DocumentServiceServicer:
 
     def Feed(self, request, context):
         """Returns the next changes to the values that the documents of a space export to an aggregate. The feed first returns every
-        participating document, and then returns each document again shortly after it changes. Delivery is at least once. Rapid
-        changes may be coalesced, but the latest value is always delivered. Changes are ordered within a document, but not across
-        documents. Fails with INVALID_REQUEST if the aggregate does not exist or `after` is not one of its tokens, or with
-        PERMISSION_DENIED if the aggregate's gate denies the caller.
+        document that exports such a value, and then returns each document again shortly after it changes. Delivery is at least
+        once. Rapid changes may be coalesced, but the latest value is always delivered. Changes are ordered within a document, but
+        not across documents. Fails with INVALID_REQUEST if the aggregate does not exist or `after` did not come from that
+        aggregate's feed, or with PERMISSION_DENIED if the aggregate's gate denies the caller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -198,9 +199,10 @@ class DocumentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Session(self, request_iterator, context):
-        """Opens a bidirectional stream that multiplexes operations on many documents. The client's first frame must contain `open`, and
-        may also contain operations. Operations on one document execute in sequence order. There is no order across documents. A
-        delta that includes position p arrives before the reply at p, or in the same frame.
+        """Opens a bidirectional stream that multiplexes operations on many documents. The client's first frame must contain `open`,
+        and may also contain operations. Operations on one document execute in sequence order. There is no order across documents.
+        If the client watches a document and also writes to it, the delta that includes the write arrives before the reply to the
+        write, or in the same frame.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -233,9 +235,10 @@ class DocumentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Work(self, request_iterator, context):
-        """Leases to a worker the asks that the documents of a space have addressed to the caller, for as long as the stream is open.
-        The first frame must contain `open`. Each ask is delivered at least once, so use its ID as the idempotency key for external
-        side effects. Send answers with `Answer` or on a session.
+        """Opens a stream on which a worker receives the asks that the documents of a space have addressed to the worker's principal.
+        Each ask is leased to the worker, and the leases end when the stream closes. The first frame must contain `open`. Each ask
+        is delivered at least once, so use its ID as the idempotency key for external side effects. Send answers with `Answer` or on
+        a session.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
