@@ -58,7 +58,7 @@ async def test_pages_of_an_index_have_the_documents_of_all_shards_in_order(live:
         assert [row["document"] for row in (await bob.find("offers", "Market.mine")).rows] == ["a07"]
         shown = await run_moot(live, "space", "find", "offers", "Market.listed", "closed=false", "--start", "200")
         assert (shown.code, [row["document"] for row in shown.json["rows"]]) == (Exit.DONE, ["a07"])
-        with pytest.raises(InvalidRequest, match=r"Market has no index 'list', but listed, titles, mine"):
+        with pytest.raises(InvalidRequest, match=r"Market has no index 'list'; available: listed, titles, mine"):
             await client.find("offers", "Market.list")
         with pytest.raises(InvalidRequest, match=r"cents: expected an integer"):
             await client.find("offers", "Market.listed", {"closed": False}, start="cheap")

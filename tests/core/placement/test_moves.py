@@ -339,6 +339,6 @@ def test_leadership_is_not_given_to_a_node_that_is_out_of_reach() -> None:
     leader, name = leader_of(world), NodeId(followers(world)[0])
     world.nodes[name].crash()
     world.run_until(lambda: name not in leader.core.connected)
-    with pytest.raises(Unavailable, match=f"{name} is out of reach"):
+    with pytest.raises(Unavailable, match=f"{name} is unreachable"):
         leader.core.changes.transfer(SHARD, name, world.now_ms)
     assert leader.core.replicas[SHARD].raft.transferring_to is None

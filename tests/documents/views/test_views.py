@@ -242,7 +242,7 @@ class Stage(Document):
 def test_the_gate_is_asked_for_every_message_and_an_error_is_a_no(stage: Callable[..., Any]) -> None:
     document = stage(GATED)
     assert document.run("go").code is Code.OK
-    for sender, told in (("broken", "no"), ("slow", "steps"), ("writer", "only read"), ("odd", "True or False")):
+    for sender, told in (("broken", "no"), ("slow", "steps"), ("writer", "WriteInReadHandler"), ("odd", "True or False")):
         before = document.instance.dump()
         outcome = document.run("go", sender=sender)
         answer = f'{{"error_id":"{outcome.error_id}"}}'
