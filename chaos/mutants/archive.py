@@ -1,4 +1,4 @@
-"""Planted bugs in shipping to the archive, and in keeping logs for it."""
+"""Mutants of the code that uploads to the archive, and that retains log entries until they are archived."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Planted bugs in restores, audits and retention. Each names its episode, and the checker that must find it."""
+"""Mutants of restores, audits and retention. Each names the episode that triggers it and the checker that must detect it."""
 
 from __future__ import annotations
 

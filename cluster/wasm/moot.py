@@ -1,20 +1,21 @@
-"""Moot documents in sandboxed Python: keep this file beside yours. docs/authoring/wasm.md explains the rest.
+"""The guest library for Moot documents in Python on WebAssembly. Keep it next to your source. See docs/authoring/wasm.md.
 
-Each call has a fresh memory, so globals begin anew. Yours has one function:
+Each call starts with fresh memory, so global variables are reset. Your module defines one entry point:
 
     from moot import Call, document, step
 
     @document
     def handle(call: Call) -> object:
-        if call.called("message", "bid"):                      # which handler is meant
-            if call.state["closed"]:                           # what the request has, as values
+        if call.called("message", "bid"):                      # select the handler
+            if call.state["closed"]:                           # the request's members are attributes
                 return call.refuse("Closed")
             call.add("/bids/" + step(call.who), {"cents": call.args["cents"]})
             call.effect({"do": "after", "ms": 60000, "call": "close"})
             return call.args["cents"]                          # the result
 
-step() makes a name a part of a path. print() writes to the document's log. In what changes the document, the module `random` is
-the same on all nodes, and call.now is the time. Clocks, files and the network end the call.
+step() escapes a name for use in a path. print() writes to the document's log. In handlers that change the document, the
+`random` module returns the same values on all nodes, and call.now is the time. Using a clock, a file or the network aborts the
+call.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from collections.abc import Callable
 from typing import Any
 
 PLACES_MAX = 20
-"""In the report of an exception."""
+"""The maximum number of stack frames in a reported traceback."""
 _BITS = 2**64
 
 
@@ -59,7 +60,7 @@ class Call:
         self._drawn = [int.from_bytes(bytes.fromhex(self.random)[at : at + 8], "little") for at in range(0, 32, 8)]
 
     def called(self, what: str, name: str = "") -> bool:
-        """Whether this handler of document.json is meant."""
+        """Return whether this call is for the handler with this kind and name in document.json."""
         return (self.do, self.name) == (what, name)
 
     def add(self, path: str, value: Any) -> None:
@@ -75,17 +76,20 @@ class Call:
         self._effects.append(value)
 
     def refuse(self, name: str, *values: Any) -> None:
-        """Refuse with a refusal of document.json. Return at once then. Nothing is changed."""
+        """Reject the command with a refusal declared in document.json, discarding all changes.
+
+        Return immediately afterwards.
+        """
         self._refused = {"name": name, "arguments": values}
 
     def below(self, stop: int) -> int:
-        """A random number from 0 to stop - 1, each equally likely."""
+        """Return a uniformly distributed random integer from 0 to stop - 1."""
         while (drawn := self._draw()) < _BITS % stop:
             pass
         return drawn % stop
 
     def _draw(self) -> int:
-        """xoshiro256** (Blackman and Vigna), begun with the 32 bytes of the request. All guest libraries draw alike."""
+        """xoshiro256** (Blackman and Vigna), seeded with the request's 32 random bytes. All guest libraries use it."""
         s = self._drawn
         drawn, shifted = _turned(s[1] * 5 % _BITS, 7) * 9 % _BITS, (s[1] << 17) % _BITS
         s[2] ^= s[0]
@@ -105,7 +109,7 @@ def _turned(value: int, by: int) -> int:
 
 
 def _trace(error: BaseException) -> str:
-    """An exception and where it was raised, without the lines: their files are not here."""
+    """Format an exception and its traceback. Source lines are omitted, because the sandbox has no source files."""
     lines = [f"{type(error).__name__}: {error}"]
     place = error.__traceback__
     while place is not None and len(lines) <= PLACES_MAX:
@@ -116,12 +120,12 @@ def _trace(error: BaseException) -> str:
 
 
 def step(name: object) -> str:
-    """A name as a part of a path."""
+    """Escape a name for use as one segment of a JSON Pointer path."""
     return str(name).replace("~", "~0").replace("/", "~1")
 
 
 def document(run: Callable[[Call], object]) -> Callable[[Call], object]:
-    """Marks the function that documents call. It is given the call, and returns the result."""
+    """Mark a function as the document's entry point. The function takes a `Call` and returns the result."""
 
     class WitWorld:
         """The entry point of the WebAssembly component. componentize-py looks for a class with this name."""
@@ -130,14 +134,14 @@ def document(run: Callable[[Call], object]) -> Callable[[Call], object]:
             sys.stdout = sys.stderr = printed = io.StringIO()
             call = Call(request)
             if "random" in sys.modules:
-                sys.modules["random"].seed(int(call.random or "0", 16))  # else it would draw the same in every call
+                sys.modules["random"].seed(int(call.random or "0", 16))  # else every call gets the same values
 
             def answer(told: dict[str, Any]) -> str:
                 return json.dumps(told | {"log": printed.getvalue().splitlines()})
 
             try:
                 return answer(call._told(run(call)))
-            except Exception as error:  # also of a result that is no JSON
+            except Exception as error:  # includes a result that cannot be encoded as JSON
                 return answer({"failed": _trace(error)})
 
     sys.modules[run.__module__].WitWorld = WitWorld  # type: ignore[attr-defined]

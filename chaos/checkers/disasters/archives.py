@@ -1,4 +1,4 @@
-"""An archive that `moot status` calls complete can be restored."""
+"""Checks that an archive can be restored whenever `moot status` reports it as complete."""
 
 from __future__ import annotations
 
@@ -24,11 +24,12 @@ _OWNER = RegisteredNode(NodeId("restored"), Standing.ACTIVE, b"", "0.0.0.0", 740
 
 
 class Archives:
-    """Restores the archive into memory when `moot status` begins to call it complete, and at intervals while it does.
+    """A checker that restores the archive into memory when `moot status` first reports it as complete, and periodically after.
 
-    complete_cluster: the newest cluster whose archive in the configured bucket was called complete; empty if there is none.
-    exchanging: whether the nodes are being given another archive. is_foreign: whether the bucket holds another history.
-    has_gap: whether a node has reported, since the archive was last called complete, that it truncated unarchived entries.
+    complete_cluster: the ID of the newest cluster whose archive in the configured bucket was reported as complete, or empty.
+    exchanging: whether the nodes are being switched to another archive.
+    is_foreign: whether the archive belongs to another cluster, or has diverged from this one.
+    has_gap: whether a node has reported truncating unarchived entries since the archive was last reported as complete.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
@@ -41,11 +42,11 @@ class Archives:
 
     @property
     def was_complete(self) -> bool:
-        """Whether the operator can count on a restore."""
+        """Whether the operator can rely on a restore."""
         return bool(self.complete_cluster) and not self.exchanging
 
     def exchanged(self, *, emptied: bool) -> None:
-        """The configured bucket is another one, or was emptied."""
+        """Record that the configured bucket was replaced or emptied."""
         self.exchanging, self.complete_cluster, self._checked_ms = False, b"", -math.inf
         self.is_foreign = False
         archive = self._world.scenario.archive
@@ -53,12 +54,16 @@ class Archives:
         self._trusted_from_ms = self._world.now_ms + (archive.config.check_every_ms + NOTICE_MS if emptied else 0.0)
 
     def refused(self, error: ForeignArchive) -> None:
-        """A recovery has refused the archive. A survivor may lack evidence for the cluster's own, but cannot contradict it."""
+        """Check a recovery's rejection of the archive as foreign.
+
+        A survivor may be unable to confirm that the cluster's own archive belongs to it, but must never contradict that
+        archive.
+        """
         if error.details["node"] and not self.is_foreign:
             raise Violation("archives", f"a recovery refuses the cluster's own archive: {error.message}")
 
     def reported(self, status: dict[str, Any], began_ms: float) -> None:
-        """The operator has run `moot status`, which began at `began_ms`."""
+        """Check the output of a `moot status` call that began at `began_ms`."""
         world, cluster = self._world, bytes.fromhex(status["cluster_id"])
         if status["archive"] is None or self.exchanging or began_ms < self._trusted_from_ms:
             return
@@ -80,7 +85,7 @@ class Archives:
 
 
 def restored_in_memory(archive: Archive, plan: Plan, now_ms: int) -> MemoryEngine:
-    """The data that a restore with this plan writes. Raises ArchiveDamaged."""
+    """Return the data that a restore with this plan writes. Raises ArchiveDamaged if the restore fails."""
     engine = MemoryEngine()
     for _ in Restore(archive, plan, 1, engine, _OWNER).run(now_ms):
         pass
@@ -88,7 +93,7 @@ def restored_in_memory(archive: Archive, plan: Plan, now_ms: int) -> MemoryEngin
 
 
 def _check_no_fallback(catalog: Catalog) -> None:
-    """Raise ArchiveDamaged if a restore needs older objects in the place of a base, a pack or code. Retention deletes those."""
+    """Raise ArchiveDamaged if a restore replaces a base, pack or bundle with older objects, which retention will delete."""
     has_excluded = any(line.excluded for line in catalog.lines.values())
     for name, what in catalog.problems.items():
         if has_excluded or name.startswith((CODE, PACKS)):

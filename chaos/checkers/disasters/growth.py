@@ -1,8 +1,11 @@
-"""The archive only gets better: no new object makes a restore lose commands, except those that the operator has given up.
+"""Checks that no new archive object makes a restore lose commands, except those that the operator has agreed to lose.
 
-The cluster can be lost between any two uploads. So the checker plans `moot backup restore --latest` with and without an object
-that has just arrived. It does so for the objects that change how the others are read: the first ones of a forked line, the one
-with its fork, those with a split, and the first base of each line.
+The cluster can be lost between any two uploads, so the checker plans `moot backup restore --latest` with and without an object
+that has just been uploaded. It checks only the objects that change how other objects are interpreted:
+
+- the first log objects of a forked timeline, and the one that contains the fork point
+- log objects that contain a split
+- the first base of each timeline
 """
 
 from __future__ import annotations
@@ -29,11 +32,14 @@ if TYPE_CHECKING:
     from chaos.sim.store import Bucket
 
 FIRST_OBJECTS = 3
-"""How many log objects of a forked line are checked, besides the one with its fork."""
+"""How many initial log objects of a forked timeline are checked, in addition to the one that contains the fork point."""
 
 
 class Growth:
-    """forked: how many log objects have arrived of each forked line, by shard and number."""
+    """A checker that compares the restore plans from before and after an upload, to detect lost commands.
+
+    forked: the number of uploaded log objects of each forked timeline, keyed by shard and timeline number.
+    """
 
     def __init__(self, world: DisasterWorld) -> None:
         self._world = world
@@ -41,7 +47,7 @@ class Growth:
         self._based: set[tuple[ShardId, int]] = set()
 
     def archived(self, name: str, body: bytes) -> None:
-        """A bucket has taken an object."""
+        """Check an object that has just been uploaded."""
         bucket = self._world.stores.bucket
         cluster, _, newest = next(reversed(bucket.objects), "").partition("/")
         if newest != name or not self._is_sampled(cluster, name, body) or not self._world.journals.commands:
@@ -74,7 +80,7 @@ class Growth:
 
 
 class _Folder:
-    """The objects of one cluster, except one. Reading them draws no random numbers."""
+    """A read-only copy of one cluster's archive, optionally without one object. Reading it consumes no random numbers."""
 
     def __init__(self, bucket: Bucket, cluster: str, without: str) -> None:
         self._keys = bucket.keys
@@ -92,7 +98,7 @@ class _Folder:
 
 
 def _latest(bucket: Bucket, cluster: str, without: str = "") -> Plan | None:
-    """None if the restore is refused, so that the operator loses nothing unawares."""
+    """Plan a restore to the latest state. Return None if the restore would fail, since it then loses nothing silently."""
     try:
         return draft_restore(Archive(_Folder(bucket, cluster, without), cluster), latest=True, before_gaps=True)
     except ArchiveDamaged:
@@ -104,7 +110,7 @@ def _past_of(plan: Plan, key: str) -> RestoreSource:
 
 
 def _end(past: RestoreSource) -> int:
-    """The last entry that objects supply. The checker does not rely on where the past says that it ends."""
+    """Return the last index that the archive objects supply. The checker does not trust the end that `past` itself reports."""
     return max([0 if past.base is None else past.base.end.through, *[each.last for each in past.entries]])
 
 

@@ -1,7 +1,9 @@
-"""Checks the journals: their states once existed, positions have one meaning, and only announced losses happen.
+"""Checks the workload's journal documents, to which each command appends a line of text.
 
-Each line of a journal is unique to one run of one log entry, so it has one predecessor for ever. A state that joins two
-histories, or has a command twice, gives some line a second predecessor.
+Every state that is served must have existed, a position must identify only one state, and only announced losses may occur.
+
+Each line is unique to one execution of one log entry, so its predecessor never changes. A state that mixes two timelines, or
+contains a command twice, gives some line a second predecessor.
 """
 
 from __future__ import annotations
@@ -28,13 +30,18 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
 
 LogPlace = tuple[int, int]
-"""A line of a shard's history, and an index in its log."""
+"""A timeline of a shard, and an index in its log."""
 _VIEWER = Principal.parse(CLIENT)
 
 
 @dataclass(frozen=True, slots=True)
 class Acknowledged:
-    """A command whose client got the line that it wrote. logged: where it is in the log. term: of its entry."""
+    """A command that was acknowledged to its client.
+
+    line: the text that the command appended to its journal document.
+    logged: the timeline and index of its log entry.
+    term: the Raft term of that entry.
+    """
 
     line: str
     epoch: int
@@ -45,9 +52,10 @@ class Acknowledged:
 
 @dataclass(frozen=True, slots=True)
 class Consent:
-    """The operator has agreed to lose the entries of a range after `kept`. They are those that existed at `at_ms`.
+    """The operator's consent to lose the log entries of a hash range after `kept`. It covers only entries that existed at
+    `at_ms`.
 
-    term: only entries of later terms are meant.
+    term: the consent covers only entries with a higher term.
     """
 
     interval: Interval
@@ -57,7 +65,7 @@ class Consent:
 
 
 class Journals(Checker):
-    """See the module."""
+    """A checker that verifies the journal documents on every replica, and detects unannounced loss of acknowledged writes."""
 
     world: DisasterWorld
 
@@ -77,7 +85,7 @@ class Journals(Checker):
         self._consents: list[Consent] = []
         self._excused_ms = -math.inf
         self.preserved_ms: dict[str, float] = {}
-        """By key: a copy survives of the commands that were acknowledged until then, so no consent covers their loss."""
+        """For each key, the time up to which acknowledged commands have a surviving copy. No consent covers their loss."""
         self._last_read: dict[str, list[str]] = {}
 
     # -- replicas ----------------------------------------------------------------------------------------------------
@@ -88,7 +96,7 @@ class Journals(Checker):
             self._began_ms.setdefault(number, self.world.now_ms)
 
     def applied(self, node: SimulatedNode) -> None:
-        """Any replica answers reads that need not be linearizable, so every state counts as served."""
+        """Check a node's new states. Any replica may answer a non-linearizable read, so every state counts as served."""
         for shard, replica in node.core.replicas.items():
             progress = node.lives, replica.applied
             if self._looked_at.get((node.name, shard)) != progress and replica.health.may_read and replica.is_member:
@@ -103,7 +111,7 @@ class Journals(Checker):
             return
         self._checked.add((key, live.epoch, live.index, live.chain))
         lines = msgspec.json.decode(live.instance.view(_VIEWER))["lines"]
-        # An abort removes a runaway command from the middle of a history, and the later ones run all the same.
+        # An abort removes a runaway command from the middle of a history, but the later commands still run.
         runaways = {f"halt {number}" for number in self.world.runaways}
         lasting = [line for line in lines if line.rpartition(" ")[0] not in runaways] if runaways else lines
         for before, line in zip(("nothing", *lasting), lasting, strict=False):
@@ -119,26 +127,26 @@ class Journals(Checker):
     # -- clients and the operator ------------------------------------------------------------------------------------
 
     def acknowledged(self, key: str, number: int, reply: Reply) -> None:
-        """A client has got the answer to a command."""
+        """Record that a client received the acknowledgement of a command."""
         index, term = self._entries[number]
         logged = reply.epoch // EPOCHS_SKIPPED, index
         command = Acknowledged(msgspec.json.decode(reply.payload), reply.epoch, logged, term, self.world.now_ms)
         self.commands.setdefault(key, []).append(command)
 
     def aborted(self, number: int) -> None:
-        """A client was told that a command was aborted."""
+        """Record that a client was notified that a command was aborted."""
         self._aborted.add(f"halt {number}")
 
     def agreed(self, interval: Interval, kept: LogPlace, term: int = 0) -> None:
-        """The operator was told that a range loses its entries after `kept` with later terms than `term`, and has agreed."""
+        """Record the operator's consent to lose a range's entries that follow `kept` and have a higher term than `term`."""
         self._consents.append(Consent(interval, kept, self.world.now_ms, term))
 
     def excuse_payments(self) -> None:
-        """The operator was told that shards may not agree on the messages that documents have exchanged until now."""
+        """Record a warning to the operator that shards may disagree about the messages that documents have exchanged so far."""
         self._excused_ms = self.world.now_ms
 
     def read(self, key: str, reply: Reply, began_ms: float) -> None:
-        """A linearizable read must have every command that was acknowledged before it began."""
+        """Check that a linearizable read includes every command that was acknowledged before the read began."""
         lines = self._last_read[key] = msgspec.json.decode(reply.payload)["lines"]
         present = set(lines)
         if self._aborted and not self._consents and (ran := self._aborted & {line.rpartition(" ")[0] for line in lines}):
@@ -155,7 +163,7 @@ class Journals(Checker):
                 raise Violation("losses", f"{what}; the operator was not told that entry {command.logged} would be lost")
 
     def is_given_up(self, key: str, command: Acknowledged) -> bool:
-        """Whether the operator has agreed to lose a command."""
+        """Return whether the operator has agreed to lose a command."""
         return any(self._covers(consent, key, command) for consent in self._consents)
 
     def _covers(self, consent: Consent, key: str, command: Acknowledged) -> bool:
@@ -164,14 +172,14 @@ class Journals(Checker):
         return start <= key_hash(SPACE, key) < end and command.logged > consent.kept and command.term > consent.term and existed
 
     def unsettled(self) -> Violation | None:
-        """A payment that did not arrive exactly once, by the last read of each journal. It may be in flight still."""
+        """Return a violation if the last reads show a payment that did not arrive exactly once. It may still be in flight."""
         lines = [line.split() for each in self._last_read.values() for line in each]
         counts = Counter((kind, int(number)) for kind, number, _ in lines)
         frozen = self.world.freezes_documents
         for number in sorted({number for kind, number in counts if kind in ("paid", "received")}):
             paid, received, settled, refunded = (counts[kind, number] for kind in ("paid", "received", "settled", "refunded"))
             concluded = paid == 1 and received == settled and settled + refunded == 1
-            # A document that is frozen after an isolation neither takes nor concludes payments.
+            # A document that is frozen after an isolation neither receives nor settles payments.
             waits = frozen and paid == 1 and received <= 1 and not settled + refunded
             if not (concluded or waits or self._began_ms[number] <= self._excused_ms):
                 counted = f"paid {paid}, received {received}, settled {settled}, refunded {refunded}"

@@ -1,4 +1,4 @@
-"""Every hash has exactly one serving owner, and a shard id never stands for two ranges."""
+"""Checks that exactly one shard serves each hash, and that a shard ID is never reused for another range."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Owners(Checker):
-    """A shard keeps its first hash for life, so that identifies its range."""
+    """A checker for the ownership of hash ranges. It identifies a shard's range by its first hash, which never changes."""
 
     world: DisasterWorld
 
@@ -32,14 +32,14 @@ class Owners(Checker):
                 raise Violation("meanings", f"shard {shard} began at {start:08x}, and now begins at {replica.shard.start:08x}")
 
     def overlap(self) -> Violation | None:
-        """Two shards that serve the same hash. Unlike a hole, that is wrong even while a shard has no leader."""
+        """Return a violation if two shards serve the same hash. Unlike a hole, an overlap is wrong even during an election."""
         for ((_, end), shard), ((start, _), other) in pairwise(self._served()):
             if start < end and shard != other:
                 return Violation("owners", f"shards {shard} and {other} both serve {start:08x}")
         return None
 
     def unsettled(self) -> Violation | None:
-        """What is wrong with the ranges of the leaders, or with a node's shard map. A split excuses that briefly."""
+        """Return a violation if the leaders' ranges or a node's shard map are inconsistent. A split may cause that briefly."""
         served = self._served()
         shown = ", ".join(f"shard {shard} {start:08x}-{end:08x}" for (start, end), shard in served)
         if [start for (start, _), _ in served] + [HASH_SPACE] != [0] + [end for (_, end), _ in served]:

@@ -36,7 +36,7 @@ Result = TypeVar("Result")
 
 
 class SimulatedAdmin:
-    """AdminService of one process. It is the service's `AdminLoop` too."""
+    """The AdminService of one simulated process. This class also implements the service's `AdminLoop`."""
 
     def __init__(self, world: DisasterWorld, node: SimulatedNode, membership: SimulatedMembership) -> None:
         self._world = world
@@ -69,7 +69,7 @@ class SimulatedAdmin:
         )
 
     def turned(self) -> None:
-        """Called after each turn."""
+        """Dispatch pending control requests. Called after each turn of the node core."""
         self.turns += 1
         for stream, operation in self.core.control.take() if self.core.control else ():
             self.loop.call_soon(self.on_control, stream, operation)
@@ -91,7 +91,7 @@ class SimulatedAdmin:
 
 @dataclass(frozen=True, slots=True)
 class SimulatedWay(Way):
-    """The operator's connection to the cluster. An address is `NODE:PORT`."""
+    """The simulated operator's connection to the cluster. Addresses have the form `NODE:PORT`."""
 
     world: DisasterWorld = field(kw_only=True)
 

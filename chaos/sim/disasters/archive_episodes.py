@@ -1,4 +1,4 @@
-"""Episodes in which an archive keeps its id, but lacks something that a restore needs. `episodes.py` registers them."""
+"""Episodes in which the archive keeps its ID, but is missing data that a restore needs. `episodes.py` registers them."""
 
 from __future__ import annotations
 
@@ -45,13 +45,13 @@ FIRST = ShardId(1)
 KEY = "a"
 PICTURE = bytes(PART_BYTES + 1)
 SCRUB_MS = 7_000.0
-"""Enough for a node to read each object of its shards."""
+"""Long enough for a node to scrub every archive object of its shards."""
 INSTANT_S = 0.0001
-"""Shorter than any message takes."""
+"""Shorter than the latency of any message."""
 
 
 async def archive_copied(stage: Stage) -> None:
-    """The nodes are restarted with a copy of the archive that was taken while they ran. Then everything is lost."""
+    """The nodes restart with an outdated copy of the archive, taken while they were running. Then all nodes are destroyed."""
     stores = stage.world.stores
     await stage.write()
     await stage.complete_archive()
@@ -68,7 +68,9 @@ async def archive_copied(stage: Stage) -> None:
 
 
 async def rollback_before_restart(stage: Stage) -> None:
-    """The store loses its newest objects. The leader ships another one, and the nodes restart before their periodic check."""
+    """The object store loses its newest objects. The leader uploads another, and the nodes restart before they check the
+    archive.
+    """
     await stage.write()
     await stage.complete_archive()
     archiver = (await stage.leader(FIRST)).core.archiver
@@ -81,7 +83,7 @@ async def rollback_before_restart(stage: Stage) -> None:
 
 
 async def rollback_while_unreadable(stage: Stage) -> None:
-    """The same after the store has taken more log objects than a shard remembers, and has answered no check of them."""
+    """Like `rollback_before_restart`, but log objects are unreadable while the leader uploads more than a shard tracks."""
     await stage.write()
     await stage.complete_archive()
     stage.world.stores.unreadable = (LOGS,)
@@ -107,7 +109,7 @@ async def _roll_back_and_restart(stage: Stage) -> None:
 
 
 async def base_ahead_of_log(stage: Stage) -> None:
-    """Commands go on while a base is read, and the log does not reach the archive. Then everything is lost."""
+    """Commands keep running during a base backup, but their log entries are not archived. Then all nodes are destroyed."""
     world = stage.world
     await stage.write()
     await stage.complete_archive()
@@ -122,7 +124,7 @@ async def base_ahead_of_log(stage: Stage) -> None:
 
 
 async def packs_deleted(stage: Stage) -> None:
-    """The archive loses the packs of cold documents while the operator plans a restore. The operator brings them back."""
+    """The packs of cold documents are missing from the archive while the operator plans a restore. They are then put back."""
     world = stage.world
     objects = world.stores.bucket.objects
     await _archive_packs(stage)
@@ -136,7 +138,10 @@ async def packs_deleted(stage: Stage) -> None:
 
 
 async def packs_torn(stage: Stage) -> None:
-    """The nodes move to another archive, and the operator's copy of the packs is torn. She then repeats it."""
+    """The nodes switch to another archive, into which the packs were copied incompletely.
+
+    The operator then copies them again.
+    """
     stores = stage.world.stores
     await _archive_packs(stage)
     packs = {path: body for path, body in stores.bucket.objects.items() if path.partition("/")[2].startswith(PACKS)}
@@ -152,7 +157,10 @@ async def packs_torn(stage: Stage) -> None:
 
 
 async def packs_of_another_history(stage: Stage) -> None:
-    """A copy replaces the packs by intact ones with other documents. Retention runs, and the operator restores."""
+    """The packs are overwritten by valid packs with different contents.
+
+    Retention runs, and the operator restores the cluster.
+    """
     world, store = stage.world, _store(stage)
     await _archive_packs(stage)
     copy, cluster = dict(world.stores.bucket.objects), world.machines.cluster.hex()
@@ -167,7 +175,7 @@ async def packs_of_another_history(stage: Stage) -> None:
 
 
 async def code_in_parts_damaged(stage: Stage) -> None:
-    """Code is deployed in parts, and the system shard gets a later base. The code is damaged, and the operator restores."""
+    """Code is deployed in parts, and then the system shard gets a new base. The archived code is damaged before a restore."""
     world, whole = stage.world, divergence.BUNDLE
     await stage.complete_archive()
     await stage.traffic.deploy_parts(divergence.SPACE, [whole[:100], whole[100:]])
@@ -183,7 +191,10 @@ async def code_in_parts_damaged(stage: Stage) -> None:
 
 
 async def erasure_without_note(stage: Stage) -> None:
-    """The archive has the entry of an erasure, but not its note. The operator plans a restore of an earlier moment."""
+    """The archive has the log entry of an erasure, but not its marker object.
+
+    The operator plans a restore to an earlier time.
+    """
     world = stage.world
     await stage.write()
     await stage.complete_archive()
@@ -198,13 +209,13 @@ async def erasure_without_note(stage: Stage) -> None:
 
 
 def _restored(stage: Stage) -> MemoryEngine:
-    """The data that a restore would write now. Raises ArchiveDamaged."""
+    """Return the data that a restore would write now. Raises ArchiveDamaged if the archive cannot be restored."""
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     return restored_in_memory(archive, plan_restore(archive), stage.world.true_wall_ms)
 
 
 async def _archive_packs(stage: Stage) -> None:
-    """Wait until the newest base names packs."""
+    """Write until the newest base references packs."""
     await stage.write()
     await stage.complete_archive()
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
@@ -214,11 +225,11 @@ async def _archive_packs(stage: Stage) -> None:
 
 
 async def idle_base_damaged(stage: Stage) -> None:
-    """The base of an idle shard is damaged. The operator removes it once the shard has another one."""
+    """The base of an idle shard is damaged. The operator deletes it once the shard has uploaded a replacement."""
     world, store = stage.world, _store(stage)
     await stage.write()
     await stage.complete_archive()
-    _delete(stage, BASES)  # the first base has no records
+    _delete(stage, BASES)  # the first base has no checkpoints
     world.archives.exchanged(emptied=True)
     await stage.complete_archive()
     archive = world.stores.archive_of(world.machines.cluster)
@@ -235,7 +246,7 @@ async def idle_base_damaged(stage: Stage) -> None:
 
 
 async def oldest_logs_deleted(stage: Stage) -> None:
-    """The store loses the oldest log objects after a base, when audits have already found them."""
+    """The object store loses the oldest log objects that follow a base, after audits have already seen them."""
     world, store = stage.world, _store(stage)
     await stage.complete_archive()
     await stage.write()
@@ -250,9 +261,9 @@ async def oldest_logs_deleted(stage: Stage) -> None:
 
 
 async def archive_emptied_slowly(stage: Stage) -> None:
-    """A deletion removes the id and the logs, and reaches the bases and the code after the nodes have refilled the archive."""
+    """The archive is deleted slowly: first its ID and logs, and then, after the nodes have refilled it, its bases and code."""
     await stage.write([KEY], times=BACKLOG_COMMANDS)
-    await stage.housekeep()  # after the log is cut, a restore needs a base
+    await stage.housekeep()  # after the log is truncated, a restore needs a base
     await stage.complete_archive()
     _delete(stage, NODES, LOGS)
     await until(lambda: all(_has_introduced(stage, name) for name in (N1, N2, N3)))
@@ -264,7 +275,7 @@ async def archive_emptied_slowly(stage: Stage) -> None:
 
 
 async def file_named_again(stage: Stage) -> None:
-    """The archive loses a large file while no document names it. Then a client uploads the same bytes again."""
+    """The archive loses a large file while no document references it. Then a client uploads the same bytes again."""
     world = stage.world
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await hang_picture(stage)
@@ -280,7 +291,7 @@ async def file_named_again(stage: Stage) -> None:
 
 
 async def old_file_named_again(stage: Stage) -> None:
-    """A command names a large file that was archived long ago. Its shard gets no base for days, while retention runs."""
+    """A command references a large file that was archived long ago. Retention runs while the shard gets no base for days."""
     world, store = stage.world, _store(stage)
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await stage.complete_archive()
@@ -301,7 +312,10 @@ async def old_file_named_again(stage: Stage) -> None:
 
 
 async def abandoned_base_retained(stage: Stage) -> None:
-    """A leader archives a base with a command that is then isolated without it. No other base arrives, while retention runs."""
+    """A leader archives a base that includes a command, and is destroyed. The other replicas isolate that command.
+
+    Retention then runs before another base is uploaded.
+    """
     world = stage.world
     await stage.elect(FIRST, N1)
     await stage.write()
@@ -326,7 +340,7 @@ async def abandoned_base_retained(stage: Stage) -> None:
 
 
 async def line_without_base_retained(stage: Stage) -> None:
-    """A recovery abandons a base, and the new line gets none while retention runs. The survivor has cut its log."""
+    """A recovery abandons a base, and retention runs before the new timeline has one. The survivor has truncated its log."""
     world = stage.world
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N2)
@@ -346,7 +360,7 @@ async def line_without_base_retained(stage: Stage) -> None:
 
 
 async def repeated_fork_retained(stage: Stage) -> None:
-    """The same, but the abandoned bases are of an earlier recovery, which forked at the same entry."""
+    """Like `line_without_base_retained`, but the abandoned bases are from an earlier recovery that forked at the same entry."""
     world = stage.world
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N3)
@@ -382,7 +396,7 @@ async def _retain_without_base(stage: Stage) -> None:
 
 
 async def damaged_base_retained(stage: Stage) -> None:
-    """Retention runs while a shard's newest base is damaged. The operator removes that base, and plans a restore."""
+    """Retention runs while a shard's newest base is damaged. The operator deletes that base and plans a restore."""
     world, store = stage.world, _store(stage)
     await stage.write()
     await stage.complete_archive()
@@ -403,7 +417,7 @@ async def damaged_base_retained(stage: Stage) -> None:
 
 
 async def restore_after_heal(stage: Stage) -> None:
-    """A replica is outvoted and healed. Then everything is lost, and the new machine behaves like that replica."""
+    """A replica diverges and is healed. Then all nodes are destroyed, and the replacement machine diverges in the same way."""
     world = stage.world
     await _diverge(stage, N3, *world.names[len(world.first_names) :])
     await until(lambda: any(each.remedy is Remedy.HEALED for each in world.nodes[N3].core.divergences.reports.all()))
@@ -415,7 +429,7 @@ async def restore_after_heal(stage: Stage) -> None:
 
 
 async def outvoted_survivor(stage: Stage) -> None:
-    """A replica is outvoted, and cut off before it is repaired. Then the majority is lost."""
+    """A replica diverges from the majority, and is partitioned before it is healed. Then the majority is destroyed."""
     await _diverge(stage, N3)
     leader = stage.world.nodes[N1].core
     while not leader.divergences.reports.all():  # noqa: ASYNC110
@@ -424,7 +438,7 @@ async def outvoted_survivor(stage: Stage) -> None:
 
 
 async def uninformed_survivor(stage: Stage) -> None:
-    """An outvoted replica refuses the heal, and gets no report of the divergence. Then the majority is lost."""
+    """A diverged replica rejects the heal command and receives no divergence report. Then the majority is destroyed."""
     await _diverge(stage, N3, informed=False)
     leader = stage.world.nodes[N1].core
     await until(lambda: any(each.next_epoch for each in leader.divergences.reports.all()))
@@ -434,9 +448,9 @@ async def uninformed_survivor(stage: Stage) -> None:
 
 
 async def _leave_outvoted(stage: Stage) -> None:
-    """Destroy the majority when the archive has all entries of N3, and a base from after the heal.
+    """Destroy the majority once the archive has all of N3's entries and a base taken after the heal.
 
-    With less, a recovery keeps the outvoted state, and only names the document.
+    If the archive had less, a recovery would keep N3's diverged state and only report the affected document.
     """
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
 
@@ -453,7 +467,10 @@ async def _leave_outvoted(stage: Stage) -> None:
 
 
 async def _diverge(stage: Stage, *odd: NodeId, informed: bool = True) -> None:
-    """Send a command whose handler sees something else on these machines. N1 leads. informed: whether N3 gets reports."""
+    """Send a command whose handler produces a different result on the machines in `odd`. N1 is the leader.
+
+    informed: whether N3 receives divergence reports.
+    """
     world, traffic, space = stage.world, stage.traffic, divergence.SPACE
     for name in odd:
         world.nodes[name]._loader = LeakingLoader(divergence.MARKER, lambda: "another host", world.settings)
@@ -484,10 +501,10 @@ def _store(stage: Stage) -> ObjectStore:
 
 
 def _run_retention_days_later(stage: Stage) -> None:
-    """Delete what is outdated three days after `archive_days`. No run lasts so long, so the period ends in the future.
+    """Run retention as if `archive_days` plus three days had passed. No run lasts that long, so the cutoff is in the future.
 
-    Log objects are emptied instead. Real retention deletes none so recent, so a restore takes a gap in their numbers
-    for a loss.
+    Expired log objects are emptied instead of deleted. Real retention never deletes such recent objects, so a restore would
+    treat a gap in their sequence numbers as data loss.
     """
     world, store = stage.world, _store(stage)
     cores = [node.core for node in world.machines.existing if node.up]
@@ -516,7 +533,7 @@ async def _send(stage: Stage, space: str, channel: str, **arguments: object) -> 
 
 
 async def hang_picture(stage: Stage) -> None:
-    """Upload a large file, and have a document name it."""
+    """Upload a large file, and make a document reference it."""
     upload = f"{stage.traffic.next_number():032x}"
     for offset in (-1, 0, PART_BYTES, len(PICTURE)):
         part = PICTURE[offset : offset + PART_BYTES] if offset >= 0 else b""

@@ -1,6 +1,6 @@
-"""Episodes in which the last copy of a split-off range is in a replica of its parent. `episodes.py` registers them.
+"""Episodes in which the last copy of a child shard's range is in a replica of its parent. `episodes.py` registers them.
 
-In each one, N1 misses a split, a recovery leaves the child with a single replica, and that replica is destroyed.
+In each episode, N1 misses a split, a recovery leaves the child with a single replica, and that replica is destroyed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ FIRST = ShardId(1)
 
 
 async def reserve_of_live_parent(stage: Stage) -> None:
-    """The parent has its quorum again when the child is lost. N1 has a reserve of the parent from before the split."""
+    """The child is lost after the parent has regained its quorum. N1 has a reserve of the parent from before the split."""
     child = await _miss_split(stage)
     await stage.move(child, N2, N6)
     await stage.housekeep()
@@ -27,7 +27,7 @@ async def reserve_of_live_parent(stage: Stage) -> None:
 
 
 async def reserve_ahead_of_archive(stage: Stage) -> None:
-    """The same, and the archive has an older state of the child's range than the reserve."""
+    """Like `reserve_of_live_parent`, but the archive also has the child's range, in an older state than the reserve."""
     await stage.write()
     await stage.complete_archive()
     await stage.ship()
@@ -37,18 +37,18 @@ async def reserve_ahead_of_archive(stage: Stage) -> None:
 
 
 async def reserve_set_aside(stage: Stage) -> None:
-    """N1 has set its reserve aside and rebuilt the parent when the child is lost."""
+    """The child is lost after N1 has moved its reserve aside and rebuilt its replica of the parent."""
     await _lose_child_of_two_voters(stage, rebuilds=True)
 
 
 async def reserve_not_invited(stage: Stage) -> None:
-    """The same, but N1 has received no invitation, so its reserve is still in place."""
+    """Like `reserve_set_aside`, but N1 has not been invited to rejoin the parent, so its reserve has not been moved."""
     await _lose_child_of_two_voters(stage, rebuilds=False)
     stage.restart(N1)
 
 
 async def ceded_range_lost(stage: Stage) -> None:
-    """N1 is the source of the parent, and cedes the child's range. No client writes afterwards, so the parent stays idle."""
+    """The parent is recovered from N1, which gives up the child's range. No client writes afterwards, so the parent is idle."""
     child = await _miss_split(stage)
     await stage.move(child, N1, N4)
     stage.destroy(N2, N3)
@@ -59,7 +59,7 @@ async def ceded_range_lost(stage: Stage) -> None:
 
 
 async def _miss_split(stage: Stage) -> ShardId:
-    """N1 receives all commands, and is then partitioned while the shard splits. Returns the child."""
+    """Replicate all commands to N1, then partition it and split the shard. Return the child."""
     await stage.elect(FIRST, N3)
     await stage.write()
     stage.expect_no_loss()
@@ -79,9 +79,9 @@ async def _lose_child_of_two_voters(stage: Stage, *, rebuilds: bool) -> None:
 
 
 async def _lose_child(stage: Stage, lost: tuple[NodeId, ...], source: NodeId, ignored: tuple[ShardId, ...] = ()) -> None:
-    """Recover from the loss of some nodes, and then from that of the child's source.
+    """Destroy the `lost` nodes and recover. Then destroy `source`, from which the child was recovered, and recover again.
 
-    ignored: the shards to which N1 receives no invitations.
+    ignored: the shards whose invitations N1 drops.
     """
     stage.destroy(*lost)
     stage.restart(N1)

@@ -1,4 +1,4 @@
-"""Draws the scenario of a seed with disasters, or of one episode."""
+"""Generates the scenario for a seed with random disasters, or for a single episode."""
 
 from __future__ import annotations
 
@@ -34,21 +34,21 @@ from cluster.placement.rules import PlacementRules
 from cluster.shard.model.entries import COMMANDS_MAX
 
 ARCHIVED = 0.8
-"""Share of the seeds with an archive."""
+"""The fraction of seeds that have an archive."""
 SCRIPTED = 0.2
-"""Share of the seeds that begin with an episode."""
+"""The fraction of seeds that begin with an episode."""
 RUNAWAYS = 0.3
-"""Share of the other seeds with a runaway command."""
+"""The fraction of seeds without an episode that have a runaway command."""
 SOURCES_LOST = 0.3
-"""Share of the majorities lost with an archive after which a source of the recovery is lost too."""
+"""In runs with an archive, the probability that a lost majority is followed by the loss of a recovery's source."""
 ONLY_VOTERS_LOST = 0.25
-"""Share of the seeds that begin with a lost majority in which the survivor misses a split, and any source is lost next."""
+"""For seeds that begin with a lost majority, the probability that the survivor misses a split and a source is lost next."""
 ENTRY_BY_ENTRY = Bound("core.archiving.logs", "READ_BYTES", 1)
-"""Otherwise one object has a whole log of these runs, whatever its size is to be."""
+"""Without this bound, the short log of a run would fit into one archive object, regardless of the configured object size."""
 FAULTY = 0.4
-"""Share of the other seeds that also have ordinary faults."""
+"""The fraction of seeds without an episode that also have ordinary faults."""
 ORDINARY = (faults.Crash, faults.LeaderCrash, faults.PowerLoss, faults.Pause, faults.Partition, faults.Slow, faults.Break)
-"""Faults that end by themselves and destroy no synced data."""
+"""Transient faults that destroy no synced data."""
 RULES = PlacementRules(dead_after_ms=1_500.0, warm_up_ms=1_000.0, balance_after_ms=60_000.0, away_share_max=0.4)
 EPISODE_DEAD_AFTER_MS = 8_000.0
 """The placement controller must not replace a replica while an episode keeps it partitioned."""
@@ -56,7 +56,7 @@ EPISODE_REPAIR_MS = 15_000.0
 
 
 def draw_disasters(seed: int) -> Scenario:
-    """The scenario of a seed."""
+    """Generate the scenario for a seed."""
     streams = Streams(seed)
     source = streams.named("disasters")
     limits = _draw_limits(streams, source)
@@ -78,7 +78,7 @@ def draw_disasters(seed: int) -> Scenario:
     if isinstance(first := disasters[0], MajorityLost) and chance.random() < ONLY_VOTERS_LOST:
         first = replace(first, behind_ms=700.0, missed=(Change.SPLIT, Change.CHILD_MOVED), more=0)
         disasters[:1] = first, OnlyVoterLost(after_ms=0.0, interrupts=True, patience_ms=chance.choice((0.0, 100.0, 300.0)))
-        limits = resized(limits, 4)  # the child has one replica beside the parent's voters, so it loses its majority too
+        limits = resized(limits, 4)  # only one replica of the child is outside the parent's voters, so it also loses its quorum
     plan = DisasterPlan(tuple(disasters), RULES, source.random() < 0.7, source.choice((0.0, 0.0, 0.15)))
     drawn = draw_faults(streams, node_names(limits.nodes), 1, Theme.MIXED, steady=False) if source.random() < FAULTY else ()
     ordinary = tuple(fault for fault in drawn if isinstance(fault, ORDINARY))
@@ -92,7 +92,7 @@ def draw_disasters(seed: int) -> Scenario:
 
 
 def draw_episode(episode: str, seed: int) -> Scenario:
-    """The scenario of one episode and nothing else. The seed varies only the timing."""
+    """Generate a scenario that runs only one episode. The seed varies only the timing."""
     limits = replace(
         _draw_limits(Streams(0), random.Random(0)),
         append_bytes_max=1 << 20,
@@ -114,7 +114,7 @@ def draw_episode(episode: str, seed: int) -> Scenario:
 
 
 def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario:
-    """A scenario with the cluster that an episode needs, and with the episode before the disasters of `plan`."""
+    """Adapt a scenario to the cluster that an episode needs, and schedule the episode before the disasters of `plan`."""
     episode = EPISODES[name]
     archive = None if episode.archive is None else ArchivePlan(episode.archive, 1.0, 0.0, (), restored=False, outlived=False)
     plan = replace(

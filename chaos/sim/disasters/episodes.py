@@ -1,6 +1,6 @@
-"""Episodes: short scripted disasters, each of which forces a situation that random ones rarely reach.
+"""Episodes: short scripted disasters, each of which forces a state that random disasters rarely reach.
 
-An episode only causes the disaster. The operator then repairs it, and the checkers judge the run like any other.
+An episode only causes the disaster. The simulated operator then repairs the cluster, and the usual checkers verify the run.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ if TYPE_CHECKING:
 Script = Callable[["Stage"], Coroutine[Any, Any, None]]
 N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
 FIRST, SECOND = ShardId(1), ShardId(2)
-"""The first shard begins on n1, n2 and n3."""
+"""The first shard initially has replicas on n1, n2 and n3."""
 PROMPT = ArchiveConfig(every_ms=100.0)
 SLOW_BASES = ArchiveConfig(every_ms=100.0, object_bytes=500, base_commands=30, base_bytes_per_second=2_000)
 SMALL_LOGS = ArchiveConfig(every_ms=100.0, object_bytes=200)
-"""Runs with such an archive also read the log entry by entry, so that no object is much larger (`draw.py`)."""
+"""Runs with this configuration also read the log one entry at a time, so that log objects stay small (see `draw.py`)."""
 FREQUENT_BASES = ArchiveConfig(every_ms=100.0, base_commands=8)
 COLD = ArchiveConfig(every_ms=100.0, base_every_ms=500.0, cold_after_ms=1_000.0, cold_bytes_min=0)
 SMALL_BACKLOG = ArchiveConfig(every_ms=100.0, backlog_bytes=BACKLOG_BYTES)
@@ -49,7 +49,11 @@ SMALL_BACKLOG = ArchiveConfig(every_ms=100.0, backlog_bytes=BACKLOG_BYTES)
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """A script, and the cluster that it needs. uses_archive: see `DisasterPlan`. quiet: no random traffic may run."""
+    """A scripted disaster, and the cluster configuration that it needs.
+
+    uses_archive: whether the operator passes `--archive` to a recovery.
+    quiet: whether the random workload must be disabled.
+    """
 
     script: Script
     nodes: int
@@ -61,7 +65,7 @@ class Episode:
 
 
 EPISODES: dict[str, Episode] = {}
-"""By name: that of the script, with hyphens."""
+"""All episodes, keyed by the script's function name with hyphens for underscores."""
 
 
 def _episode(
@@ -87,7 +91,7 @@ def _episode(
 
 @_episode()
 async def one_replica_halts(stage: Stage) -> None:
-    """A follower halts at a command. The others acknowledge it and later ones."""
+    """A follower halts at a command. The other replicas commit and acknowledge that command and later ones."""
     await stage.elect(FIRST, N1)
     await stage.halt(FIRST, [N3])
     await stage.write()
@@ -95,7 +99,7 @@ async def one_replica_halts(stage: Stage) -> None:
 
 @_episode()
 async def applied_on_lost_node(stage: Stage) -> None:
-    """Both followers halt at a command. The leader acknowledges it, and is destroyed."""
+    """Both followers halt at a command. The leader acknowledges the command and is then destroyed."""
     await stage.elect(FIRST, N1)
     await stage.halt(FIRST, [N2, N3])
     stage.destroy(N1)
@@ -103,22 +107,25 @@ async def applied_on_lost_node(stage: Stage) -> None:
 
 @_episode()
 async def all_replicas_halt(stage: Stage) -> None:
-    """A command halts every replica, also after a restart."""
+    """A command halts every replica, even after a restart."""
     await stage.halt(FIRST)
     stage.restart(N1, N2, N3)
 
 
 @_episode()
 async def halt_within_entry(stage: Stage) -> None:
-    """All replicas halt at the second command of an entry. They are restarted when the cause is gone."""
-    await stage.write(times=2)  # the second command is not saved yet
+    """All replicas halt at the second command of an entry. They restart after the cause is removed."""
+    await stage.write(times=2)  # the second command is not checkpointed yet
     stage.remove_cause(await stage.halt(FIRST))
     stage.restart(N1, N2, N3)
 
 
 @_episode()
 async def exception_within_entry(stage: Stage) -> None:
-    """Moot's own code raises on the leader, at the second command of an entry. The others go on, and it is restarted."""
+    """Moot's own code raises on the leader at the second command of an entry.
+
+    The followers continue, and the leader restarts.
+    """
     await stage.elect(FIRST, N1)
     await stage.write(times=2)
     stage.expect_no_loss()
@@ -137,7 +144,7 @@ _episode(archive=PROMPT)(isolation_episodes.split_before_isolation)
 
 @_episode()
 async def runaway(stage: Stage) -> None:
-    """No replica finishes a command. The leader aborts it, without an operator."""
+    """No replica finishes a command. The leader aborts the command without help from the operator."""
     await stage.elect(FIRST, N1)
     await stage.write(times=2)
     stage.expect_no_loss()
@@ -147,7 +154,10 @@ async def runaway(stage: Stage) -> None:
 
 @_episode()
 async def runaway_without_leader(stage: Stage) -> None:
-    """The leader crashes before it can abort a command. The other documents go on, and the log grows, until it is back."""
+    """The leader crashes before it can abort a command.
+
+    Other documents continue, and the log grows, until that node returns.
+    """
     await stage.elect(FIRST, N1)
     await stage.write(times=2)
     await stage.run_away(FIRST, until_on=N1)
@@ -161,7 +171,7 @@ async def runaway_without_leader(stage: Stage) -> None:
 
 @_episode()
 async def finished_on_lost_leader(stage: Stage) -> None:
-    """Only the leader finishes a command. It acknowledges it, and is destroyed."""
+    """Only the leader finishes a command. It acknowledges the command and is then destroyed."""
     await stage.elect(FIRST, N1)
     stage.ignore_inquiries(N1)
     await stage.run_away(FIRST, [N1], until_on=N2)
@@ -171,7 +181,7 @@ async def finished_on_lost_leader(stage: Stage) -> None:
 
 @_episode()
 async def finished_on_silent_follower(stage: Stage) -> None:
-    """Only a follower finishes a command, and the leader aborts it without an answer from there."""
+    """Only one follower finishes a command, and the leader aborts the command without a response from that follower."""
     await stage.elect(FIRST, N1)
     stage.ignore_inquiries(N3)
     await stage.run_away(FIRST, [N3], until_on=N3)
@@ -188,7 +198,7 @@ async def silent_voter(stage: Stage) -> None:
     stage.destroy(N3)
     stage.silence(FIRST, N2)
     if isinstance(await stage.try_recovery(N3), QuorumStands):
-        await stage.write()  # the operator was told that there is nothing to repair
+        await stage.write()  # the recovery reported that there is nothing to repair
 
 
 @_episode(nodes=5)
@@ -205,7 +215,7 @@ async def missed_split(stage: Stage) -> None:
 
 @_episode()
 async def lost_split(stage: Stage) -> None:
-    """A recovery loses a split and the id of its new shard. Then the shard is split elsewhere."""
+    """A recovery loses a split, including the ID of the child shard. Then the parent is split at a different hash."""
     stage.partition(N1)
     await stage.split(FIRST, HASH_SPACE // 2)
     stage.destroy(N2, N3)
@@ -215,7 +225,7 @@ async def lost_split(stage: Stage) -> None:
 
 @_episode(archive=PROMPT)
 async def lost_code(stage: Stage) -> None:
-    """The archive has commands and their code, but not the deployment. The survivor has none of them."""
+    """The archive has commands and their code, but not the entry that deployed the code. The survivor has none of these."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N3)
     await stage.complete_archive()
@@ -230,7 +240,7 @@ async def lost_code(stage: Stage) -> None:
 
 @_episode(archive=PROMPT)
 async def archive_lost_with_code(stage: Stage) -> None:
-    """Like `lost_code`, and the archive is lost as soon as the recovery has ended."""
+    """Like `lost_code`, but the archive is also lost as soon as the recovery has finished."""
     await lost_code(stage)
     await stage.recover()
     stage.world.stores.bucket.objects.clear()
@@ -255,7 +265,7 @@ async def survivor_without_code(stage: Stage) -> None:
 
 @_episode(nodes=4, archive=PROMPT)
 async def replaced_before_split(stage: Stage) -> None:
-    """The only survivor was replaced before a split, so only the archive has both halves."""
+    """The only surviving replica was removed from its shard before a split, so only the archive has both halves."""
     await stage.write()
     stage.partition(N1)
     await stage.move(FIRST, N1, N4)
@@ -268,7 +278,7 @@ async def replaced_before_split(stage: Stage) -> None:
 
 @_episode(nodes=5)
 async def unreported_moves(stage: Stage) -> None:
-    """A majority of a shard moves to other nodes, which are destroyed before the shard map shows that."""
+    """A majority of a shard's replicas moves to other nodes, which are destroyed before the shard map reflects the moves."""
     await stage.elect(FIRST, N3)
     await stage.write()
     stage.expect_no_loss()
@@ -279,7 +289,7 @@ async def unreported_moves(stage: Stage) -> None:
 
 @_episode(archive=PROMPT)
 async def split_behind_the_map(stage: Stage) -> None:
-    """A recovery is repeated without the archive, from which shard 0 has got a split that it has not applied yet."""
+    """Shard 0 loads a split from the archive. Before it applies the split, the recovery is repeated without that archive."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N2)
     await stage.write()
@@ -300,7 +310,7 @@ async def split_behind_the_map(stage: Stage) -> None:
 
 @_episode(archive=PROMPT)
 async def unwell_survivor(stage: Stage) -> None:
-    """The only survivor has more than the archive, but cannot serve until it is restarted."""
+    """The only survivor has more entries than the archive, but cannot serve until it is restarted."""
     await stage.elect(FIRST, N1)
     await stage.write()
     await stage.complete_archive()
@@ -315,7 +325,7 @@ async def unwell_survivor(stage: Stage) -> None:
 
 @_episode(archive=PROMPT)
 async def unwell_voter_replaced(stage: Stage) -> None:
-    """The only survivor has voted and cannot serve. The archive has all of its entries, and replaces it."""
+    """The only survivor has voted and cannot serve. The archive has all of its entries, so the archived copy replaces it."""
     await stage.elect(FIRST, N1)
     await stage.elect(FIRST, N2)
     await stage.write()
@@ -341,7 +351,7 @@ _episode(archive=PROMPT)(file_episodes.file_after_loaded_base)
 
 @_episode(archive=PROMPT)
 async def damaged_log_object(stage: Stage) -> None:
-    """A damaged object hides newer entries from a recovery. The operator then restores the object from a copy."""
+    """A damaged log object hides newer entries from a recovery. The operator then restores the object from a copy."""
     await stage.elect(FIRST, N2)
     await stage.complete_archive()
     stage.partition(N1)
@@ -359,7 +369,7 @@ async def damaged_log_object(stage: Stage) -> None:
 
 @_episode(archive=PROMPT)
 async def damaged_last_objects(stage: Stage) -> None:
-    """The same if the newest objects are damaged, so that no readable one shows that there are later entries."""
+    """Like `damaged_log_object`, but the newest objects are damaged, so no readable object shows that later entries exist."""
     await stage.elect(FIRST, N2)
     await stage.complete_archive()
     stage.partition(N1)
@@ -376,7 +386,10 @@ async def damaged_last_objects(stage: Stage) -> None:
 
 @_episode(nodes=5, archive=PROMPT)
 async def outdated_replica_beats_archive(stage: Stage) -> None:
-    """A replaced replica from before a split has more of the lost child than the archive. The parent has a newer survivor."""
+    """A child shard is lost. A replica of its parent, removed before the split, has newer data for that range than the archive.
+
+    The parent also has an up-to-date survivor.
+    """
     await stage.elect(FIRST, N1)
     await stage.write()
     await stage.complete_archive()
@@ -388,7 +401,7 @@ async def outdated_replica_beats_archive(stage: Stage) -> None:
     await stage.move(FIRST, N1, N4)
     await stage.move(await stage.split(FIRST, HASH_SPACE // 2), N2, N5)
     stage.destroy(N3, N4, N5)
-    stage.partition(N1)  # N2 would tell it that its replica was replaced
+    stage.partition(N1)  # otherwise N2 would notify N1 that its replica was removed
     if await stage.try_recovery(N3, N4, N5) is None:
         raise Violation("losses", "a recovery has replaced the newest copy of a range by the archive's")
     await stage.force_recovery(N3, N4, N5)
@@ -397,7 +410,10 @@ async def outdated_replica_beats_archive(stage: Stage) -> None:
 
 @_episode(nodes=5)
 async def pending_cession(stage: Stage) -> None:
-    """A recovery is repeated before its survivor, which has missed two splits, has split off the last copy of a range."""
+    """A survivor has missed two splits and has the last copy of a range.
+
+    Recovery is repeated before it splits that range off.
+    """
     await stage.elect(FIRST, N1)
     await stage.write()
     stage.expect_no_loss()
@@ -413,7 +429,9 @@ async def pending_cession(stage: Stage) -> None:
 
 @_episode(archive=SMALL_BACKLOG)
 async def named_shard(stage: Stage) -> None:
-    """The operator recovers one shard by name. The archive has more of it, but only its survivor has the range of its child."""
+    """The operator recovers a shard with `--shard`. The archive has more of its log, but only the survivor has its child's
+    range.
+    """
     stage.stall_uploads(N1, N2, N3)
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N1)
@@ -474,7 +492,7 @@ _episode(archive=SMALL_BACKLOG, quiet=True)(line_episodes.split_after_gap)
 
 @_episode(archive=PROMPT)
 async def unarchived_recovery(stage: Stage) -> None:
-    """A recovered cluster acknowledges commands, and is destroyed before the archive has heard of the recovery."""
+    """A recovered cluster acknowledges commands, and is destroyed before the archive records the recovery."""
     await stage.write()
     await stage.ship()
     await stage.complete_archive()
@@ -487,7 +505,10 @@ async def unarchived_recovery(stage: Stage) -> None:
 
 @_episode(archive=SMALL_BACKLOG, uses_archive=False)
 async def gap_after_recovery(stage: Stage) -> None:
-    """A recovery abandons archived entries. The new line reaches the archive with a gap and no base, and all is destroyed."""
+    """A recovery abandons archived entries.
+
+    The new timeline is archived with a gap and no base. Then all nodes are destroyed.
+    """
     keys = [stage.key_in(FIRST)]
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N2)
@@ -509,7 +530,7 @@ async def gap_after_recovery(stage: Stage) -> None:
 
 @_episode(shards=2, archive=PROMPT)
 async def payment_in_flight(stage: Stage) -> None:
-    """All is destroyed when the archive has the receipt of a payment, but not the command that sent it."""
+    """All nodes are destroyed when the archive has the receipt of a payment, but not the command that sent the payment."""
     payer, payee = stage.key_in(FIRST), stage.key_in(SECOND)
     await stage.elect(FIRST, N1)
     await stage.elect(SECOND, N2)

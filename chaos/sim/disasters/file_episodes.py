@@ -1,5 +1,6 @@
-"""Episodes in which a survivor has the last copy of a large file, and no running replica names it. `episodes.py` registers
-them.
+"""Episodes in which a survivor has the last copy of a large file that no running replica references.
+
+`episodes.py` registers them.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ HASH = hashlib.sha256(PICTURE).hexdigest()
 
 
 async def file_of_lost_log(stage: Stage) -> None:
-    """The survivor's log is lost, so its replica is taken down. The recovery comes more than an hour later."""
+    """The survivor loses its log, so its replica is stopped. The recovery runs more than an hour later."""
     await _name_file(stage)
     stage.destroy(N2, N3)
 
@@ -42,7 +43,7 @@ async def file_of_lost_log(stage: Stage) -> None:
 
 
 async def file_after_loaded_base(stage: Stage) -> None:
-    """A base from before the file replaces the survivor. The recovery is interrupted, and continued more than an hour later."""
+    """A base that predates the file replaces the survivor. The recovery is interrupted, and resumed more than an hour later."""
     node = stage.world.nodes[N1]
     await stage.complete_archive()
     await _name_file(stage)
@@ -61,7 +62,7 @@ async def file_after_loaded_base(stage: Stage) -> None:
 
 
 async def _name_file(stage: Stage) -> None:
-    """A stored record on N1 names a file."""
+    """Upload a file, and wait until a checkpoint on N1 references it."""
     await stage.elect(FIRST, N1)
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await hang_picture(stage)
@@ -71,7 +72,10 @@ async def _name_file(stage: Stage) -> None:
 
 
 async def _wait_an_hour(stage: Stage) -> None:
-    """N1 looks at all of its files, as it does an hour after a replica has stopped. The upload's promise has long ended."""
+    """Make N1 garbage-collect its files, as it does an hour after a replica stops, and check that the file survives.
+
+    The hold that protects a new upload would have expired by then, so all holds are released first.
+    """
 
     def look(core: NodeCore, now_ms: float) -> None:
         files = core.files

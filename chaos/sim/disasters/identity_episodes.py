@@ -1,4 +1,4 @@
-"""Episodes in which the archive is not the cluster's, or holds another history. `episodes.py` registers them."""
+"""Episodes in which the archive belongs to another cluster, or has diverged from this one. `episodes.py` registers them."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ REMEDY = "set a different `archive`"
 
 
 async def old_directories(stage: Stage) -> None:
-    """All data directories are put back from snapshots of the running nodes. The cluster then outruns its first history."""
+    """All data directories are rolled back to snapshots of the running nodes. The new log then grows past the archived one."""
     world = stage.world
     await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
     await stage.complete_archive()
     snapshots = [(node.disk.copied(), node.generation) for node in world.machines.existing]
-    for key in "abc":  # not journals: their checker would report the loss that the operator has chosen
+    for key in "abc":  # not journal documents, whose checker would report this deliberate loss
         await stage.traffic.insist(Operation(0, Kind.CREATE, divergence.SPACE, key, CLIENT, "", b"{}"))
     await stage.ship()
     before = await _go_back(stage, snapshots)
@@ -42,7 +42,7 @@ async def old_directories(stage: Stage) -> None:
 
 
 async def directories_before_split(stage: Stage) -> None:
-    """All data directories are put back from before a split. The archive's newest objects have only the child's commands."""
+    """All data directories are rolled back to before a split. The archive's newest objects have only the child's commands."""
     world = stage.world
     await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
     for shard in (SYSTEM_SHARD, FIRST):
@@ -59,9 +59,9 @@ async def directories_before_split(stage: Stage) -> None:
 
 
 async def leader_with_own_archive(stage: Stage) -> None:
-    """The leader is restarted with a store that the other nodes do not use, while documents become cold."""
+    """The leader restarts with a different object store than the other nodes, while documents become cold."""
     stores = stage.world.stores
-    stage.stall_uploads(N1, N2, N3, prefix=PACKS)  # nothing is shelved into the shared store
+    stage.stall_uploads(N1, N2, N3, prefix=PACKS)  # nothing is offloaded to the shared store
     await stage.write()
     shared = stores.bucket, stores.store
     stores.replace()
@@ -83,24 +83,29 @@ async def leader_with_own_archive(stage: Stage) -> None:
 
 
 async def foreign_archive(stage: Stage) -> None:
-    """The data directories are put back. The nodes report that, and lose their majority before the operator acts."""
+    """The data directories are rolled back. The nodes report the mismatch, and lose their majority before the operator acts."""
     await _lose_majority_of_second_history(stage, unreadable=())
 
 
 async def unread_foreign_archive(stage: Stage) -> None:
-    """As `foreign_archive`, but only the operator can read the archive, so no node has a verdict."""
+    """Like `foreign_archive`, but only the operator can read the archive, so no node detects the mismatch."""
     await _lose_majority_of_second_history(stage, unreadable=(LOGS,))
 
 
 async def _lose_majority_of_second_history(stage: Stage, unreadable: tuple[str, ...]) -> None:
-    """The archive was refilled, so its log begins after the end of the survivor's. unreadable: see `Stores`."""
+    """Roll back all data directories, then destroy a majority and recover.
+
+    The archive is emptied and refilled before the rollback, so the archived log begins after the end of the survivor's log.
+
+    unreadable: the prefixes of the objects that no node can read.
+    """
     world = stage.world
     await stage.traffic.deploy_space(divergence.SPACE, divergence.BUNDLE)
     await stage.complete_archive()
     snapshots = [(node.disk.copied(), node.generation) for node in world.machines.existing]
     for number in range(LOST_COMMANDS):
         await stage.traffic.insist(Operation(0, Kind.CREATE, divergence.SPACE, f"lost{number}", CLIENT, "", b"{}"))
-    stage.restart(N1, N2, N3)  # the first history reaches at least the term of the second
+    stage.restart(N1, N2, N3)  # the term before the rollback must be at least as high as the term after it
     await stage.elect(FIRST, N2)
     await stage.elect(FIRST, N3)
     await stage.elect(FIRST, N1)
@@ -119,7 +124,10 @@ async def _lose_majority_of_second_history(stage: Stage, unreadable: tuple[str, 
 
 
 async def _go_back(stage: Stage, snapshots: list[tuple[Any, int]]) -> set[str]:
-    """Restart all nodes from these disks and generations. Returns the history that the archive had before."""
+    """Restart all nodes from these disks and generations.
+
+    Return the names of the logs and bases archived before the restart.
+    """
     nodes = stage.world.machines.existing
     for node in nodes:
         node.kill(1.0)
@@ -133,7 +141,7 @@ async def _go_back(stage: Stage, snapshots: list[tuple[Any, int]]) -> set[str]:
 
 
 async def second_cluster(stage: Stage) -> None:
-    """The archive is that of an earlier cluster with the same settings. A node joins under a name that it never had."""
+    """The archive belongs to an earlier cluster with the same settings. A node joins under a name that cluster never used."""
     world = stage.world
     cluster = world.machines.cluster.hex()
     store = world.stores.store.of(cluster)
@@ -155,7 +163,7 @@ async def second_cluster(stage: Stage) -> None:
 
 
 async def _check_and_follow_remedy(stage: Stage, before: set[str]) -> None:
-    """Check that the cluster adds nothing to the archive and that `moot status` says so. Then give it another archive."""
+    """Check that the cluster uploads nothing and that `moot status` reports the mismatch. Then configure another archive."""
     world = stage.world
     await stage.write(["a"])
     await stage.ship()

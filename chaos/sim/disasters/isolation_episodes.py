@@ -1,6 +1,6 @@
-"""Episodes in which a command is isolated although the leader has run it. `episodes.py` registers them.
+"""Episodes in which a command is isolated after the leader has run it. `episodes.py` registers them.
 
-The checkers accept any state that once existed. So these scripts check themselves that the command does not come back.
+The checkers accept any state that once existed, so these scripts must check that the isolated command does not reappear.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ FIRST = ShardId(1)
 
 
 async def overruled_survivor(stage: Stage) -> None:
-    """The only survivor ran a command, and was cut off before the others isolated it."""
+    """The only survivor ran a command, and was partitioned before the other replicas isolated that command."""
     key, number = await _run_on_leader_alone(stage)
-    stage.world.nodes[N1].ask(lambda core, _: core.replicas[FIRST].save_all(core._turn))  # or a replay would undo the command
+    stage.world.nodes[N1].ask(lambda core, _: core.replicas[FIRST].save_all(core._turn))  # a replay would undo the command
     stage.partition(N1)
     await stage.isolate(FIRST, on=N2)
     await stage.ship()
@@ -37,7 +37,7 @@ async def overruled_survivor(stage: Stage) -> None:
 
 
 async def split_before_isolation(stage: Stage) -> None:
-    """A document leaves in a split between a command and its isolation. All is destroyed before the child has a base."""
+    """A split moves a document between a command and its isolation. All nodes are destroyed before the child has a base."""
     key, number = await _run_on_leader_alone(stage)
     stage.stall_uploads(*stage.world.names, prefix=BASES)
     await stage.begin_split(FIRST, key_hash(SPACE, key))
@@ -51,7 +51,7 @@ async def split_before_isolation(stage: Stage) -> None:
 
 
 async def _run_on_leader_alone(stage: Stage) -> tuple[str, int]:
-    """N1 runs a command that halts the others. Returns the key of its document, and its number."""
+    """Run a command on N1 that halts the other replicas. Return the document's key and the command's number."""
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N1)
     await stage.write()
@@ -61,7 +61,7 @@ async def _run_on_leader_alone(stage: Stage) -> tuple[str, int]:
 
 
 async def _check_isolated(stage: Stage, key: str, number: int) -> None:
-    """Let the operator repair the cluster, and check that the document lacks the command."""
+    """Let the operator repair the cluster, and check that the document does not include the isolated command."""
     await stage.let_operator_work(lambda: bool(stage.world.machines.existing))
     read = asyncio.ensure_future(stage.traffic.insist(Operation(0, Kind.READ, SPACE, key, CLIENT)))
     await stage.let_operator_work(read.done)

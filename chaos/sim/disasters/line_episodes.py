@@ -1,4 +1,4 @@
-"""Episodes in which nodes are lost while the archive has only a part of a line. `episodes.py` registers them."""
+"""Episodes in which nodes are lost while a timeline is only partly archived. `episodes.py` registers them."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ FIRST = ShardId(1)
 
 
 async def lost_before_fork(stage: Stage) -> None:
-    """Everything is destroyed when the new line has only its first entries in the archive."""
+    """All nodes are destroyed when only the first entries of a recovery's new timeline are archived."""
     await _archive_all(stage)
     await _recover_until_shipped(stage, FIRST, N2, N3)
     stage.destroy_all()
 
 
 async def system_lost_before_fork(stage: Stage) -> None:
-    """The same for the system shard, whose last entries are a deployment."""
+    """Like `lost_before_fork`, but for the system shard, whose last entries are a deployment."""
     await stage.complete_archive()
     stage.stall_uploads(N1, N2, N3, prefix=BASES)
     await stage.traffic.deploy()
@@ -37,7 +37,7 @@ async def system_lost_before_fork(stage: Stage) -> None:
 
 
 async def base_before_fork(stage: Stage) -> None:
-    """Everything is destroyed when the new line has a base in the archive, but only its first entries."""
+    """All nodes are destroyed when the archive has a base of the new timeline, but only the first entries of its log."""
     await _archive_all(stage)
     source = await _recover_until_shipped(stage, FIRST, N2, N3)
     stage.stall_uploads(source, prefix=LOGS)
@@ -47,7 +47,7 @@ async def base_before_fork(stage: Stage) -> None:
 
 
 async def reserve_before_fork(stage: Stage) -> None:
-    """Two learners outlive their only voter. The source is destroyed when the new line has only its first entries."""
+    """Two learners outlive their only voter. The recovery's source is destroyed early in the upload of the new timeline."""
     await stage.elect(FIRST, N3)
     await stage.complete_archive()
     stage.stall_uploads(N1, N2, N3, prefix=BASES)
@@ -59,7 +59,7 @@ async def reserve_before_fork(stage: Stage) -> None:
 
 
 async def child_lost_before_fork(stage: Stage) -> None:
-    """A child without a base is loaded from its parent's past. Everything is destroyed while it ships that again."""
+    """A child with no base is recovered from its parent's archive. All nodes are destroyed while it uploads that log again."""
     await stage.complete_archive()
     stage.stall_uploads(*stage.world.names, prefix=BASES)
     await stage.write()
@@ -71,19 +71,23 @@ async def child_lost_before_fork(stage: Stage) -> None:
 
 
 async def base_beyond_log(stage: Stage) -> None:
-    """A recovery abandons a split of which the archive has only the bases of parent and child. Everything is destroyed when
-    the new line has only a base, from after another split.
+    """A recovery abandons a split, of which the archive has only the bases of the parent and the child.
+
+    The parent is then split again. All nodes are destroyed when the archive has a base from after that split, but no log of the
+    new timeline.
     """
     await _abandon_split(stage, has_parent_base=True)
 
 
 async def abandoned_child_needed(stage: Stage) -> None:
-    """The same, but only the base of the abandoned child has the commands from before its split."""
+    """Like `base_beyond_log`, but only the base of the abandoned child has the commands from before the first split."""
     await _abandon_split(stage, has_parent_base=False)
 
 
 async def split_after_gap(stage: Stage) -> None:
-    """A child has a base in the archive. Then its split arrives, after a gap of the parent, and everything is destroyed."""
+    """A child's base is archived. Then the split entry is archived after a gap in the parent's log, and all nodes are
+    destroyed.
+    """
     world = stage.world
     await stage.elect(SYSTEM_SHARD, N3)
     await stage.elect(FIRST, N1)
@@ -124,7 +128,7 @@ async def _abandon_split(stage: Stage, *, has_parent_base: bool) -> None:
 
 
 async def _until_base(stage: Stage, shard: ShardId, end: int) -> None:
-    """Wait until the archive has a base of a shard whose range ends at this hash."""
+    """Wait until the archive has a base of `shard` whose hash range ends at `end`."""
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     await until(
         lambda: any(base.end.end == end for line in read_catalog(archive).lines.of(shard).values() for base in line.bases)
@@ -139,8 +143,9 @@ async def _archive_all(stage: Stage) -> None:
 
 
 async def _recover_until_shipped(stage: Stage, shard: ShardId, *lost: NodeId) -> NodeId:
-    """Destroy nodes and recover, until the archive has one object of a shard's new line. Returns the node that has shipped it.
-    All further uploads hang.
+    """Destroy the `lost` nodes, and run a recovery until the archive has one log object of the shard's new timeline.
+
+    All further uploads hang. Return the node that uploaded the object.
     """
     world = stage.world
     stage.stall_uploads(*world.names, prefix=BASES)

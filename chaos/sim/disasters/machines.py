@@ -1,4 +1,4 @@
-"""The machines of a run, and their object stores."""
+"""The machines and object stores of a disaster run."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ STALL_MS = 50.0
 
 
 class Machines(Observer):
-    """Gives each process its membership and its AdminService, and knows which machines exist.
+    """The inventory of simulated machines. It also gives each process its membership service and its AdminService.
 
-    cluster: the id of the current cluster; a restore begins another one. destroyed: machines that are gone for good.
+    cluster: the ID of the current cluster. A restore creates a new cluster.
+    destroyed: the machines that are permanently lost.
     """
 
     world: DisasterWorld
@@ -64,12 +65,12 @@ class Machines(Observer):
         self.admins[node.name].turned()
 
     def cluster_of(self, name: NodeId) -> bytes:
-        """The id of the cluster to which a machine belongs."""
+        """Return the ID of the cluster to which a machine belongs."""
         return self._clusters[name]
 
     @property
     def existing(self) -> list[SimulatedNode]:
-        """The machines of the cluster, whether or not their processes run."""
+        """The machines of the cluster, whether or not their processes are running."""
         return [node for node in self.world.nodes.values() if not node.lost and node.name not in self.destroyed]
 
     @property
@@ -83,35 +84,35 @@ class Machines(Observer):
         return len(self._spares)
 
     def destroy(self, nodes: list[SimulatedNode]) -> None:
-        """These machines are gone for good."""
+        """Destroy these machines permanently."""
         for node in nodes:
             self.world.note("destroyed", node.name, "")
             if node.up and node.core.archiver is not None and node.core.archiver.cut:
-                self.world.archives.has_gap = True  # the node reports it, even if the operator has not looked yet
+                self.world.archives.has_gap = True  # the node reports the gap, even if the operator has not checked yet
             self.destroyed.add(node.name)
             self.world.story.leaving.add(node.name)
             node.kill(1.0, host_down=True)
             node.lost = "its machine is gone"
 
     def give_up_spares(self, names: frozenset[NodeId]) -> None:
-        """Destroy those of these machines that have not started. The cluster has registered them, and their join timed out."""
+        """Destroy the spare machines among `names`. The cluster has registered them, but their join timed out."""
         self.destroy([self.world.nodes[name] for name in self._spares if name in names])
         self._spares = [name for name in self._spares if name not in names]
 
     def revive(self, node: SimulatedNode) -> None:
-        """A machine that was declared lost starts again with its old disk."""
+        """Restart a machine that was declared lost, with its old disk."""
         node.lost = ""
         node.restart()
 
     async def add(self) -> None:
-        """Let a spare machine join. Raises the error with which the cluster rejects it."""
+        """Join a spare machine to the cluster. If the cluster rejects the machine, raise that error."""
         node = self.world.nodes[self._spares[0]]
         store = node.name.encode().ljust(node_metadata.STORE_BYTES)  # the same at each attempt
         self._known[node.name] = await join(node, ZONE, store, [each.name for each in self.existing])
         self._start_spare(node)
 
     def restore(self, archive: Archive, plan: Plan) -> None:
-        """Restore a cluster on a spare machine, as `cluster.node.membership.restored` does. Raises ArchiveDamaged."""
+        """Restore a cluster on a spare machine, as `cluster.node.membership.restored` does. May raise ArchiveDamaged."""
         node = self.world.nodes[self._spares[0]]
         entropy = self.world.streams.named(f"node/{node.name}/store").randbytes
         own = listed(node.name)
@@ -131,9 +132,10 @@ class Machines(Observer):
 
 
 class Stores(Archiving):
-    """The object stores. A process uses the one that was configured when it started.
+    """The simulated object stores. Each process uses the store that was configured when it started.
 
-    bucket: the one that is configured now. stalled: by node, the prefix of the objects whose uploads hang.
+    bucket: the currently configured bucket.
+    stalled: for each node, the prefix of the objects whose uploads hang.
     unreadable: the prefixes of the objects that no node can read.
     """
 
@@ -145,7 +147,7 @@ class Stores(Archiving):
         self.unreadable: tuple[str, ...] = ()
 
     def configure(self, node: SimulatedNode) -> None:
-        """A process has started, and read its configuration."""
+        """Bind a process that has just started to the currently configured store."""
         self._used[node.name] = self.store.of(self._machines.cluster_of(node.name).hex())
 
     def store_of(self, node: SimulatedNode) -> ObjectStore:
@@ -164,10 +166,10 @@ class Stores(Archiving):
             self._world.after(STALL_MS, "call", self._read, node, life, store, download)
 
     def replace(self) -> None:
-        """Configure another, empty bucket."""
+        """Configure a new, empty bucket."""
         self.bucket = Bucket(self._world)
         self.store = SimulatedStore(self.bucket)
 
     def archive_of(self, cluster: bytes) -> Archive:
-        """The archive of a cluster in the configured bucket."""
+        """Return a cluster's archive in the configured bucket."""
         return Archive(self.store.of(cluster.hex()), cluster.hex())

@@ -1,7 +1,7 @@
-"""An operator who runs `moot status` and does what it recommends, through the code of the CLI.
+"""A simulated operator who runs `moot status` and follows its recommendations, using the CLI's code.
 
-She knows one thing that the cluster does not: which machines are destroyed. She agrees to every loss that a command announces,
-and the checkers hold each command to its announcement.
+Unlike the cluster, the operator knows which machines are destroyed. The operator accepts every data loss that a CLI command
+announces, and the checkers verify that no other data is lost.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ LOOK_S = 0.4
 JOIN_S = 3.0
 REASON = "a simulated disaster"
 Remedy = Callable[..., Awaitable[bool]]
-"""Gets the groups of its pattern. Returns whether it applied."""
+"""An action for one recommendation. It takes the groups of the matching regex, and returns whether it was applicable."""
 
 
 class Interrupted(Exception):
@@ -48,9 +48,13 @@ class Interrupted(Exception):
 
 
 class DisasterOperator:
-    """repairs: how many repairs she has begun. healthy_ms: when the last look began that found the cluster healthy.
-    trouble: what the last look found, and the last error of a command. present: whether she looks at all.
-    impatience: see `DisasterPlan`.
+    """A simulated operator who polls `moot status` and runs the recommended commands.
+
+    repairs: how many remedial commands the operator has started.
+    healthy_ms: the start time of the last poll that found the cluster healthy.
+    trouble: the findings of the last poll, and the last error from a command.
+    present: whether the operator is polling.
+    impatience: the probability that the operator interrupts a recovery after each of its steps.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
@@ -59,7 +63,7 @@ class DisasterOperator:
         self._source = world.streams.named("disasters/operator")
         self._lacks_copies = False
         self._refused_bucket: Bucket | None = None
-        """The bucket that a recovery has refused, with the advice to omit `--archive`."""
+        """The bucket that a recovery rejected, with the advice to omit `--archive`."""
         self.present = True
         self.impatience = world.plan.impatience
         self.repairs = 0
@@ -76,7 +80,7 @@ class DisasterOperator:
         }
 
     async def watch(self) -> None:
-        """Runs until it is cancelled."""
+        """Poll `moot status` and act on it until cancelled."""
         while True:
             await asyncio.sleep(LOOK_S)
             try:
@@ -110,7 +114,7 @@ class DisasterOperator:
         self._world.note("operator", "types", command)
 
     async def recover_anyway(self, names: str, *, skip: bool = False) -> bool:
-        """Like `recover`, but give up what a refusal says must be given up: damaged objects, or the copy on a running node."""
+        """Like `recover`, but on failure, follow the advice to give up damaged objects or a running node's replica."""
         try:
             return await self.recover(names, skip=skip)
         except QuorumStands:
@@ -131,14 +135,14 @@ class DisasterOperator:
                 return await self.recover_anyway(advice[2], skip=skip)
 
     async def recover(self, names: str, only: frozenset[ShardId] = frozenset(), *, skip: bool = False) -> bool:
-        """Run `moot shards recover`, and return whether there was anything to do. skip: add `--skip-unreadable`.
+        """Run `moot shards recover`, and return whether there was anything to do. The command's errors propagate.
 
-        Raises what the command raises.
+        skip: whether to pass `--skip-unreadable`.
         """
         lost = frozenset(map(NodeId, filter(None, names.split(","))))
         self._machines.give_up_spares(lost)
         if not lost <= self._machines.destroyed:
-            return False  # a node that is only down comes back
+            return False  # a node that is only down will restart
         world = self._world
         uses_archive = world.plan.uses_archive or self._lacks_copies
         opens = uses_archive and world.scenario.archive and world.stores.bucket is not self._refused_bucket
@@ -181,7 +185,7 @@ class DisasterOperator:
         return True
 
     def _check_reserves(self, order: ShardRecovery) -> None:
-        """The operator's consent to an empty shard does not cover a reserve of its range that the plan fails to name."""
+        """Fail if the plan restarts a shard empty although a node has a reserve of its range that the plan does not mention."""
         for node in self._machines.existing if order.origin is Origin.NOTHING else ():
             reserves = node.core._held.reserved if node.up and node.name not in order.forfeited else []
             if any(each.start < order.end and order.start < each.end for each in reserves):
@@ -209,7 +213,7 @@ class DisasterOperator:
         world.marks["restores"] += 1
 
     def _plan_restore(self, archive: Archive) -> Plan:
-        """The operator adds `--before-gaps` if the refusal recommends it, and `moot status` has warned of a gap."""
+        """Plan a restore. Retry with `--before-gaps` if the error recommends that and `moot status` has warned of a gap."""
         try:
             return plan_restore(archive)
         except ArchiveDamaged as error:
@@ -220,7 +224,10 @@ class DisasterOperator:
         return plan_restore(archive, before_gaps=True)
 
     async def isolate(self, *place: str, avoided: Container[NodeId] = ()) -> bool:
-        """Run `moot shards isolate`, with `--unsafe` if it needs that. avoided: nodes that she cannot reach."""
+        """Run `moot shards isolate`, with `--unsafe` if necessary.
+
+        avoided: the nodes that the operator cannot reach.
+        """
         places = [
             each for node, each in zip(self._machines.existing, self._machines.places, strict=True) if node.name not in avoided
         ]
@@ -231,7 +238,7 @@ class DisasterOperator:
         except IsolationUnsafe as error:
             absent = set(map(NodeId, error.details["nodes"].split(","))) - self._machines.destroyed
             if not all(world.nodes[name].up for name in absent):
-                raise  # that node comes back
+                raise  # that node will restart
             for node in self._machines.existing:
                 if node.up and (replica := node.core.replicas.get(ShardId(shard))) is not None:
                     world.journals.agreed(

@@ -8,14 +8,14 @@ from enum import Enum
 from cluster.placement.rules import PlacementRules
 
 SPARES = 7
-"""Machines that the operator can add."""
+"""The number of machines that the operator can add."""
 BACKLOG_BYTES = 2_000
 BACKLOG_COMMANDS = 40
-"""A small backlog for the archive, and enough commands to exceed it."""
+"""A small limit for the archive's backlog, and enough commands to exceed it."""
 
 
 class Change(Enum):
-    """What a partitioned replica can miss."""
+    """A change to the cluster that a partitioned replica can miss."""
 
     REPLACED = "its replica is moved to another node"
     SPLIT = "its shard is split"
@@ -25,10 +25,11 @@ class Change(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Disaster:
-    """One disaster.
+    """The base class for the description of one disaster.
 
-    after_ms: the delay before it. It counts from the end of the previous repair, or from its start if `interrupts` is set.
-    interrupts: whether it strikes during the repair of the previous disaster.
+    after_ms: the delay before the disaster. It counts from when the operator finishes repairing the previous disaster, or from
+    when the operator starts if `interrupts` is set.
+    interrupts: whether the disaster occurs while the previous one is being repaired.
     """
 
     after_ms: float
@@ -37,14 +38,16 @@ class Disaster:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MajorityLost(Disaster):
-    """A majority of the voters of some shard is destroyed.
+    """A disaster that destroys a majority of one shard's voters.
 
-    behind_ms: how long one of the surviving voters was partitioned beforehand. missed: what happens to its shard first.
-    more: how many further nodes are destroyed, as long as one survives.
-    store_away_ms: for how long the object store rejects uploads, from shortly before the disaster.
-    bases_slow_ms: for how much longer it rejects bases, which take minutes in a real cluster.
-    silences: whether one voter of that majority only stops voting, because its log contradicts the leader's.
-    returns: whether one destroyed machine starts again after the recovery.
+    behind_ms: how long one surviving voter is partitioned beforehand.
+    missed: the changes that this voter misses during the partition.
+    more: how many additional nodes are destroyed. At least one node survives.
+    store_away_ms: how long the object store rejects uploads, starting shortly before the disaster.
+    bases_slow_ms: how much longer the store rejects bases, which take minutes to upload in a real cluster.
+    silences: whether one voter of the majority stops voting instead of being destroyed, as if its log contradicted the
+    leader's.
+    returns: whether one destroyed machine restarts after the recovery.
     """
 
     behind_ms: float
@@ -58,9 +61,10 @@ class MajorityLost(Disaster):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceLost(Disaster):
-    """The source of a recovery is destroyed while it ships its log again.
+    """A disaster that destroys the node from which a shard was recovered, while it uploads the log of the new timeline.
 
-    objects: how many log objects of a new line arrive first. alone: whether the other machines survive.
+    objects: how many log objects of the new timeline are uploaded first.
+    alone: whether the other machines survive.
     """
 
     objects: int
@@ -69,9 +73,9 @@ class SourceLost(Disaster):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OnlyVoterLost(Disaster):
-    """Any source of a recovery is destroyed while it is the only voter of its shard.
+    """A disaster that destroys the node from which a shard was recovered, while that node is still the shard's only voter.
 
-    patience_ms: how long the recovery goes on after its first shard has a leader.
+    patience_ms: the delay between the first recovered shard electing a leader and the disaster.
     """
 
     patience_ms: float
@@ -79,11 +83,12 @@ class OnlyVoterLost(Disaster):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommandHalts(Disaster):
-    """A command halts some replicas of its shard.
+    """A disaster in which a command halts some replicas of its shard.
 
-    replicas: how many; None for all, including future ones. crashes: whether it ends the process, or only raises ApplyHalted.
-    restarts: whether the halted nodes are restarted once before the operator looks.
-    passes: whether the cause is gone after that, and they are restarted again.
+    replicas: how many replicas halt. None means all, including future ones.
+    crashes: whether the command kills the process, instead of raising ApplyHalted.
+    restarts: whether the halted nodes restart once before the operator acts.
+    passes: whether the fault then clears, and the halted nodes restart again.
     """
 
     replicas: int | None
@@ -93,7 +98,7 @@ class CommandHalts(Disaster):
 
 
 class Blow(Enum):
-    """What can happen to a replica while its shard decides about a runaway command."""
+    """A fault that hits a replica while its shard decides whether to abort a runaway command."""
 
     CRASH = "its process is killed, and restarts"
     POWER_LOSS = "its machine loses power, and restarts"
@@ -103,10 +108,12 @@ class Blow(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommandRunsAway(Disaster):
-    """The guard interrupts a command, or several of the same document.
+    """A disaster in which one or more commands to the same document exceed their time limit and are interrupted.
 
-    needs: the patience that a command needs on each replica, the leader's first. times: how many such commands are sent.
-    blows: the delay before each in milliseconds, what happens, and whether it hits the leader or any replica.
+    needs: a command's running time on each replica, as a multiple of the time limit. The leader comes first.
+    times: how many such commands are sent.
+    blows: the faults to inject, each as (delay in milliseconds, fault, whether it hits the leader rather than a random
+    replica).
     """
 
     needs: tuple[float, ...]
@@ -116,32 +123,36 @@ class CommandRunsAway(Disaster):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ArchiveExchanged(Disaster):
-    """The nodes are restarted with another archive, or the archive is emptied while they run."""
+    """A disaster in which the nodes restart with another archive, or the archive is emptied while they run."""
 
     emptied: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EverythingLost(Disaster):
-    """All machines are destroyed. store_away_ms: for how long the object store rejected uploads beforehand."""
+    """A disaster that destroys all machines.
+
+    store_away_ms: how long the object store rejects uploads, starting before the disaster.
+    """
 
     store_away_ms: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scripted(Disaster):
-    """An episode of `episodes.py`. It needs the cluster as it began, so it is the first disaster of its run."""
+    """A disaster that runs an episode from `episodes.py`. It needs the initial cluster, so it comes first in its run."""
 
     episode: str
 
 
 @dataclass(frozen=True, slots=True)
 class DisasterPlan:
-    """The disasters of a run, in order.
+    """The disasters of a run in order, and the behavior of the simulated operator and workload.
 
-    uses_archive: whether the operator gives `--archive` to a recovery. impatience: the probability that the operator interrupts
-    a recovery at each of its steps. busy: whether clients and an administrator work all the time. repair_ms: a cluster that is
-    not healthy after this time never will be.
+    uses_archive: whether the operator passes `--archive` to a recovery.
+    impatience: the probability that the operator interrupts a recovery after each of its steps.
+    busy: whether the random workload runs throughout.
+    repair_ms: the run fails if the cluster is still unhealthy this long after a disaster.
     """
 
     disasters: tuple[Disaster, ...]

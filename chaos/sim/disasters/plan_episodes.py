@@ -1,4 +1,7 @@
-"""Episodes in which a plan lacks a fact: of a silent node, a damaged object, or a lost split. `episodes.py` registers them."""
+"""Episodes in which a recovery or restore is planned from incomplete information. `episodes.py` registers them.
+
+The cause is an unresponsive node, a damaged archive object, or a lost split.
+"""
 
 from __future__ import annotations
 
@@ -26,12 +29,12 @@ N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 FIRST = ShardId(1)
 BURST_ENTRIES = 8
 SHELVING_ROUNDS = 5
-"""Bounds the wait for a pack: busy clients may keep every document in use."""
+"""Bounds the wait for a pack, because busy clients may keep every document from becoming cold."""
 
 
 async def silent_newer_replica(stage: Stage) -> None:
-    """The survivor was replaced by a node that is restarting when the operator recovers without naming it."""
-    await stage.world.machines.add()  # N6 joins late, so that it is no voter of the system shard
+    """The survivor's replica was moved to a node that is down during the recovery, but is not declared lost."""
+    await stage.world.machines.add()  # N6 joins late, so it is not a voter of the system shard
     await until(lambda: N6 in stage.world.nodes[N1].core.peers)
     stage.partition(N1)
     await stage.move(FIRST, N1, N6)
@@ -45,7 +48,7 @@ async def silent_newer_replica(stage: Stage) -> None:
 
 
 async def unknown_node_returns(stage: Stage) -> None:
-    """The survivor was replaced by a node that it has never heard of. That one returns after the recovery."""
+    """The survivor's replica was moved to a node that is unknown to the survivor. That node returns after the recovery."""
     (name,) = await _replace_by_newcomers(stage, N1)
     node = stage.world.nodes[name]
     node.kill(1.0)
@@ -56,13 +59,13 @@ async def unknown_node_returns(stage: Stage) -> None:
 
 
 async def unknown_majority(stage: Stage) -> None:
-    """Two nodes that the survivor has never heard of keep a majority behind a partition, which ends after the recovery."""
+    """Two nodes that are unknown to the survivor form a majority behind a partition, which heals after the recovery."""
     world = stage.world
     names = await _replace_by_newcomers(stage, N1, N2)
     world.machines.destroy([world.nodes[N2], world.nodes[N3]])
-    world.machines.destroyed.update(names)  # they run, but neither the operator nor the clients reach them
+    world.machines.destroyed.update(names)  # they keep running, but neither the operator nor the clients can reach them
     stage.traffic.avoided.clear()
-    await asyncio.sleep(PATIENCE_MS / 1000)  # the calls that may still reach them end
+    await asyncio.sleep(PATIENCE_MS / 1000)  # wait for calls that may still reach them to time out
     await stage.try_recovery(N2, N3)
     for link in links_of(N1, world.names):
         world.network.mend(link)
@@ -70,11 +73,14 @@ async def unknown_majority(stage: Stage) -> None:
 
 
 async def damaged_pack(stage: Stage) -> None:
-    """A replaced survivor has documents that were shelved since, and their packs are damaged. The operator repairs those."""
+    """A removed replica survives with documents that were later offloaded to packs.
+
+    The packs are damaged, and then restored.
+    """
     objects = stage.world.stores.bucket.objects
     await stage.elect(FIRST, N2)
     stage.partition(N1)
-    await stage.move(FIRST, N1, N4)  # a leader shelves nothing while a node of its shard is away
+    await stage.move(FIRST, N1, N4)  # a leader offloads nothing while a replica of its shard is unreachable
     intact = await _shelve(stage)
     stage.destroy(N2, N3, N4)
     objects |= {path: body[:-5] for path, body in intact.items()}
@@ -88,7 +94,9 @@ async def damaged_pack(stage: Stage) -> None:
 
 
 async def damaged_newest_bases(stage: Stage) -> None:
-    """Everything is lost, and the newest base of each shard is damaged. The log has all that they had."""
+    """All nodes are destroyed, and the newest base of each shard is damaged. The archived log covers the contents of those
+    bases.
+    """
     objects = stage.world.stores.bucket.objects
     await stage.complete_archive()
     await stage.write(times=BURST_ENTRIES)
@@ -100,7 +108,7 @@ async def damaged_newest_bases(stage: Stage) -> None:
 
 
 async def damaged_pack_of_base(stage: Stage) -> None:
-    """Everything is lost, and the packs that the newest bases need are damaged. Older objects have their documents."""
+    """All nodes are destroyed, and the packs that the newest bases need are damaged. Older objects have the same documents."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.complete_archive()
     await stage.write()
@@ -116,7 +124,9 @@ async def damaged_pack_of_base(stage: Stage) -> None:
 
 
 async def damaged_end_of_log(stage: Stage) -> None:
-    """Everything is lost, and the newest log objects are damaged. If the restore is refused, the operator repairs them."""
+    """All nodes are destroyed, and the newest log objects are damaged. If the restore fails, the operator puts intact ones
+    back.
+    """
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.complete_archive()
     older = set(objects)
@@ -130,7 +140,7 @@ async def damaged_end_of_log(stage: Stage) -> None:
 
 
 async def _lose_everything(stage: Stage, keys: Iterable[str] = KEYS) -> None:
-    """Write to these documents, and destroy the cluster when the archive has those commands."""
+    """Write to these documents, and destroy the cluster once those commands are archived."""
     await stage.write(keys)
     stage.expect_no_loss()
     await stage.ship()
@@ -138,14 +148,17 @@ async def _lose_everything(stage: Stage, keys: Iterable[str] = KEYS) -> None:
 
 
 async def overwritten_split(stage: Stage) -> None:
-    """A recovery keeps uncommitted entries in the place of an archived split. They fall into a gap, and all is destroyed."""
+    """A recovery keeps uncommitted entries at the index of an archived split.
+
+    Those entries are truncated before they are archived. Then all nodes are destroyed.
+    """
     world = stage.world
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N1)
     await stage.complete_archive()
     stage.stall_uploads(N1)
     await stage.write()
-    await stage.ship()  # the object that hangs has none of the following entries
+    await stage.ship()  # so that the stalled upload contains none of the following entries
     stage.partition(N1)
     world.nodes[N1].ask(propose_burst)
     child = await stage.split(FIRST, HASH_SPACE // 2)
@@ -155,7 +168,7 @@ async def overwritten_split(stage: Stage) -> None:
     await stage.cut_log(FIRST)
     stage.resume_uploads(N1)
     await stage.write()
-    world.archives.exchanged(emptied=False)  # it must be reported complete again
+    world.archives.exchanged(emptied=False)  # `moot status` must report the archive as complete again
     await stage.complete_archive()
     await stage.ship()
     restored = plan_restore(world.stores.archive_of(world.machines.cluster)).others
@@ -165,7 +178,7 @@ async def overwritten_split(stage: Stage) -> None:
 
 
 def propose_burst(core: NodeCore, now_ms: float) -> None:
-    """The leader proposes several entries at once, as it does under load. These have no commands."""
+    """Make the leader propose several empty entries in one batch, as it does with real entries under load."""
     replica = core.replicas[FIRST]
     payload, _, _ = replica.request_tracker._batcher.entry_of([], replica.request_tracker.time_ms)
     replica.handle(Propose([payload] * BURST_ENTRIES), now_ms, core._turn)
@@ -173,7 +186,7 @@ def propose_burst(core: NodeCore, now_ms: float) -> None:
 
 
 async def _shelve(stage: Stage) -> dict[str, bytes]:
-    """Wait until unused documents are shelved, and the archive has these entries. Returns the new packs by their paths."""
+    """Wait until idle documents are offloaded and those log entries are archived. Return the new packs, keyed by path."""
     objects, packs = stage.world.stores.bucket.objects, {}
     older = set(objects)
     for _ in range(SHELVING_ROUNDS):
@@ -186,7 +199,7 @@ async def _shelve(stage: Stage) -> dict[str, bytes]:
 
 
 async def _replace_by_newcomers(stage: Stage, *leaving: NodeId) -> list[NodeId]:
-    """While N1 is partitioned, new nodes join and take the replicas of these. Returns their names."""
+    """Partition N1, add new nodes, and move the replicas of the `leaving` nodes to them. Return the new nodes' names."""
     machines = stage.world.machines
     stage.partition(N1)
     joined = []
@@ -199,7 +212,7 @@ async def _replace_by_newcomers(stage: Stage, *leaving: NodeId) -> list[NodeId]:
 
 
 async def _check_stops(stage: Stage, *names: NodeId) -> None:
-    """Check that these nodes stop before they erase their replicas. The operator then gives them up."""
+    """Check that these nodes shut down without erasing their replicas. Then destroy them."""
     nodes = [stage.world.nodes[name] for name in names]
     stage.world.story.leaving.update(names)
     held = [(node, node.core.replicas[FIRST].replica) for node in nodes]

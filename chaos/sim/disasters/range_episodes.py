@@ -1,4 +1,4 @@
-"""Episodes in which a recovery has two copies of a hash range, and must keep one at all times. `episodes.py` registers them."""
+"""Episodes in which a recovery has two copies of a hash range, and must always keep one. `episodes.py` registers them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MIDDLE = HASH_SPACE // 2
 
 
 async def archive_lost_after_cession(stage: Stage) -> None:
-    """The archive is lost as soon as a survivor has given up a range of which the archive had a newer copy."""
+    """The archive is lost as soon as a survivor has given up a range for which the archive had a newer copy."""
     await _miss_split(stage, system=N3)
     stage.destroy(N2, N3)
     replicas = stage.world.nodes[N1].core.replicas
@@ -28,7 +28,7 @@ async def archive_lost_after_cession(stage: Stage) -> None:
 
 
 async def cession_beside_heir(stage: Stage) -> None:
-    """Like `archive_lost_after_cession`, but the survivor also has the only copy of a further range, and an unapplied log."""
+    """Like `archive_lost_after_cession`, but the survivor also has unapplied entries and the only copy of another range."""
     *_, lower, upper = sorted([key_hash(SPACE, key) for key in KEYS])
     await elect_and_archive(stage, system=N3)
     stage.expect_no_loss()
@@ -44,7 +44,7 @@ async def cession_beside_heir(stage: Stage) -> None:
 
 
 async def archive_lost_after_base(stage: Stage) -> None:
-    """The archive is lost as soon as its base has replaced a survivor, which had more entries than that base."""
+    """The archive is lost as soon as one of its bases has replaced a survivor that had more entries than the base."""
     await elect_and_archive(stage, system=N2)
     await _replace_survivor(stage)
 
@@ -57,7 +57,10 @@ async def learner_of_only_voter(stage: Stage) -> None:
 
 
 async def named_parent(stage: Stage) -> None:
-    """The operator recovers a parent by name, and only the archive knows its child. Then the archive is lost."""
+    """The operator recovers a parent with `--shard`, and only the archive has a record of its child.
+
+    Then the archive is lost.
+    """
     await _miss_split(stage, system=N3)
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3, only=[SYSTEM_SHARD, PARENT])
@@ -65,7 +68,7 @@ async def named_parent(stage: Stage) -> None:
 
 
 async def orphaned_child(stage: Stage) -> None:
-    """The archive has a child, but neither the survivor nor any archived log has its split."""
+    """The archive has a child shard, but the split entry is in neither the survivor's log nor any archived log."""
     await _miss_split(stage, system=N2)
     stage.destroy(N2, N3)
 
@@ -84,7 +87,7 @@ async def _replace_survivor(stage: Stage) -> None:
 
 
 async def _miss_split(stage: Stage, system: NodeId) -> None:
-    """N1 misses a split, and the uploads of N2, which leads the parent, hang. The archive gets all commands of the child."""
+    """Split the parent while N1 is partitioned and the uploads of its leader, N2, hang. Archive all commands of the child."""
     await elect_and_archive(stage, system)
     stage.expect_no_loss()
     await stage.ship()
@@ -102,8 +105,9 @@ async def _archive_child(stage: Stage, child: ShardId) -> None:
 
 
 async def _lose_archive_when(stage: Stage, reached: Callable[[], bool]) -> None:
-    """The operator recovers, and presses Ctrl-C as soon as a condition holds. Under load it may never hold: a survivor
-    that has more than the archive is restarted, not replaced.
+    """Start a recovery, interrupt it as soon as `reached` returns true, and empty the archive.
+
+    Under load the condition may never hold, because a survivor with more entries than the archive is restarted, not replaced.
     """
     command = stage.world.loop.begin(stage.try_recovery(N2, N3))
     await until(lambda: reached() or command.done(), every_s=0.0005)

@@ -1,4 +1,4 @@
-"""The phases of a run with disasters, after the warm-up."""
+"""The phases of a disaster run that follow the warm-up."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from chaos.sim.disasters.world import DisasterWorld
 from cluster.errors import DocumentFrozen
 
 NOTICE_MS = 4_000.0
-"""If the operator has begun no repair after this time, a disaster that is to interrupt one strikes anyway."""
+"""How long a disaster with `interrupts` set waits for the operator to start a repair. After that it occurs anyway."""
 
 
 def run_disasters(world: DisasterWorld) -> None:
-    """Run all phases. Raises Violation."""
+    """Run all phases. Raises Violation if a check fails."""
     for fault in world.scenario.faults:
         world.after(fault.start_ms, "begin", fault)
         if fault.end_ms > fault.start_ms:
@@ -63,7 +63,7 @@ class _Phases:
         world.note("episode", episode, "")
         world.marks["episodes"] += 1
         operator.present = traffic.changes = False
-        operator.impatience = 0.0  # a script waits for the end of a recovery, which an interrupted command may never report
+        operator.impatience = 0.0  # scripts wait for a recovery to finish, which an interrupted command may never report
         script = world.loop.begin(EPISODES[episode].script(Stage(world, traffic, operator)))
         if not await self._within(world.plan.repair_ms, script.done):
             what = f"the episode {episode} has not ended in {world.plan.repair_ms:.0f} ms: {operator.trouble}"
@@ -72,7 +72,7 @@ class _Phases:
         operator.impatience = world.plan.impatience
 
     async def _repaired(self) -> None:
-        """Wait until `moot status` calls the cluster healthy, and it takes commands for every document."""
+        """Wait until `moot status` reports a healthy cluster and every document accepts commands."""
         world, operator = self._world, self._operator
         ends_ms, refused = world.now_ms + world.plan.repair_ms, ""
         while True:
@@ -87,7 +87,7 @@ class _Phases:
                 return
 
     async def _probe(self, key: str) -> str:
-        """Why a document takes no command; empty if it does, or if it is frozen after an isolation or aborts."""
+        """Return why a document rejects commands, or "" if it accepts them or is frozen after an isolation or aborts."""
         failure = (await self._traffic.send(key, "note", self._traffic.next_number())).failure
         if failure is None or (failure.reason == DocumentFrozen.reason and self._world.freezes_documents):
             return ""

@@ -1,6 +1,6 @@
-"""Episodes in which the archive lacks one side of a split. `chaos.sim.disasters.episodes` gives each its cluster.
+"""Episodes in which the archive is missing one side of a split. `episodes.py` registers them.
 
-The checkers accept every loss that a restore announces. So some of these scripts also check the plan of a restore themselves.
+The checkers accept every loss that a restore announces, so some of these scripts also check the restore plan themselves.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MIDDLE = HASH_SPACE // 2
 
 
 async def erasure_after_unarchived_split(stage: Stage) -> None:
-    """All is destroyed when the archive has the erasure of a history in a child, but not the split."""
+    """All nodes are destroyed when the archive has a child's erasure of a document's history, but not the split."""
     child = await _split_unarchived(stage, system=N3)
     await base_of(stage, child)
     await stage.erase_history(stage.key_in(child))
@@ -34,7 +34,7 @@ async def erasure_after_unarchived_split(stage: Stage) -> None:
 
 
 async def unannounced_shard(stage: Stage) -> None:
-    """All is destroyed when the archive has commands of a child, but neither the split nor the system shard's news of it."""
+    """All nodes are destroyed when the archive has a child's commands, but neither the split nor the shard map update."""
     child = await _split_unarchived(stage, system=N2)
     await stage.write([stage.key_in(child)])
     await stage.ship()
@@ -45,7 +45,10 @@ async def unannounced_shard(stage: Stage) -> None:
 
 
 async def parent_recovered_narrower(stage: Stage) -> None:
-    """A recovery loads a parent from before a split, and its child. All is destroyed before the parent has a new base."""
+    """A recovery loads a child, and its parent from before the split.
+
+    All nodes are destroyed before the parent has a new base.
+    """
     await stage.move(PARENT, N1, N4)
     child = await _split_unarchived(stage, system=N3)
     await base_of(stage, child)
@@ -61,7 +64,10 @@ async def parent_recovered_narrower(stage: Stage) -> None:
 
 
 async def erasure_in_abandoned_child(stage: Stage) -> None:
-    """A recovery abandons a child that has erased a history and has no base. Then the parent's old line expires."""
+    """A recovery abandons a child that has erased a document's history and has no base.
+
+    The parent's old timeline then expires.
+    """
     await elect_and_archive(stage, system=N2)
     stage.partition(N1)
     stage.stall_uploads(N2, N3, prefix=BASES)
@@ -71,7 +77,7 @@ async def erasure_in_abandoned_child(stage: Stage) -> None:
     await stage.ship()
     stage.destroy(N2, N3)
     await stage.recover()
-    stage.world.archives.exchanged(emptied=False)  # it must be reported complete again
+    stage.world.archives.exchanged(emptied=False)  # `moot status` must report the archive as complete again
     await stage.complete_archive()
     for path in stage.archived_logs(N2):
         del stage.world.stores.bucket.objects[path]
@@ -79,14 +85,14 @@ async def erasure_in_abandoned_child(stage: Stage) -> None:
 
 
 async def erasure_shipped_by_child(stage: Stage) -> None:
-    """A child that a recovery has loaded from its parent's past ships the parent's erasure again."""
+    """A child that was recovered from its parent's archive uploads the parent's erasure entry again."""
     await elect_and_archive(stage, system=N2)
     await stage.erase_history(stage.key_in(PARENT))
     await stage.write()
     await stage.ship()
     at_ms = stage.world.true_wall_ms
     await stage.ship()
-    await stage.write()  # a split has no time, so only a later command puts it after that moment
+    await stage.write()  # a split has no timestamp, so only a later command orders it after `at_ms`
     await stage.ship()
     await _lose_child(stage)
     await stage.recover()
@@ -97,7 +103,7 @@ async def erasure_shipped_by_child(stage: Stage) -> None:
 
 
 async def parent_without_base(stage: Stage) -> None:
-    """The only copy of a lost child is in the archived log of its parent, which has no base and ends before the split."""
+    """The only copy of a lost child is in its parent's archived log, which ends before the split. The parent has no base."""
     await elect_and_archive(stage, system=N2)
     stage.expect_no_loss()
     await stage.ship()
@@ -109,7 +115,7 @@ async def parent_without_base(stage: Stage) -> None:
 
 
 async def split_in_continued_log(stage: Stage) -> None:
-    """The archive continues a survivor's log beyond a split, and lacks the child's commands at the same indexes."""
+    """The archive extends a survivor's log past a split, but does not have the child's entries at the same indexes."""
     await elect_and_archive(stage, system=N2)
     outdated = [path for name in (N1, N2, N3) for path in stage.archived_logs(name)]
     await stage.write()
@@ -130,7 +136,7 @@ async def split_in_continued_log(stage: Stage) -> None:
 
 
 async def elect_and_archive(stage: Stage, system: NodeId) -> None:
-    """N2 leads the parent, and the archive has all documents."""
+    """Make N2 the leader of the parent and `system` the leader of the system shard. Then write to and archive all documents."""
     await stage.elect(PARENT, N2)
     await stage.elect(SYSTEM_SHARD, system)
     await stage.write()
@@ -139,7 +145,7 @@ async def elect_and_archive(stage: Stage, system: NodeId) -> None:
 
 
 async def _split_unarchived(stage: Stage, system: NodeId) -> ShardId:
-    """Split the parent while the uploads of its leader hang. N3 leads the child, and ships its entries."""
+    """Split the parent while its leader's uploads hang. N3 leads the child and uploads the child's entries."""
     await elect_and_archive(stage, system)
     stage.stall_uploads(N2)
     child = await stage.split(PARENT, MIDDLE)
@@ -169,7 +175,7 @@ async def base_of(stage: Stage, shard: ShardId) -> None:
 
 
 def _delete_bases(stage: Stage) -> None:
-    """Leave the archive as if only the system shard had stored a base so far."""
+    """Delete all bases except those of the system shard."""
     objects = stage.world.stores.bucket.objects
     for path in list(objects):
         if (base := parse_base_name(path.partition("/")[2])) is not None and base.shard != SYSTEM_SHARD:

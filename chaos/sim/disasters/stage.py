@@ -1,4 +1,4 @@
-"""The steps from which episodes are written."""
+"""The actions from which episodes (scripted disasters) are written."""
 
 from __future__ import annotations
 
@@ -33,14 +33,17 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
 
 GATHER_S = 0.05
-"""Commands that clients send at the same time have all reached their leader after this time."""
+"""The time within which concurrently sent commands all reach their leader."""
 UPLOAD_S = 0.1
 RETRY_S = 0.4
 HOUSEKEEPING_S = 1.1
 
 
 class Stage:
-    """Each step returns when it has taken effect. The operator does nothing unless a step says so."""
+    """The actions that an episode's script can perform on the simulated cluster.
+
+    Each action returns once it has taken effect. The simulated operator is idle unless an action invokes it.
+    """
 
     def __init__(self, world: DisasterWorld, traffic: Traffic, operator: DisasterOperator) -> None:
         self.world = world
@@ -50,16 +53,16 @@ class Stage:
     # -- clients -----------------------------------------------------------------------------------------------------
 
     def key_in(self, shard: ShardId) -> str:
-        """The key of a document of this shard."""
+        """Return the key of one document in this shard."""
         return self.keys_in(shard)[0]
 
     def keys_in(self, shard: ShardId) -> list[str]:
-        """The keys of all documents of this shard."""
+        """Return the keys of all documents in this shard."""
         start, end = self._replicas(shard)[0].cache.interval
         return [key for key in KEYS if start <= key_hash(SPACE, key) < end]
 
     async def write(self, keys: Iterable[str] = KEYS, times: int = 1) -> None:
-        """Have commands acknowledged by each of these documents."""
+        """Send `times` commands to each of these documents, retrying until they are acknowledged."""
 
         async def write_to(key: str) -> None:
             for _ in range(times):
@@ -69,19 +72,21 @@ class Stage:
         await asyncio.gather(*map(write_to, keys))
 
     async def erase_history(self, key: str) -> None:
-        """Erase the history of a document. The document stays."""
+        """Erase the history of a document, but keep the document."""
         while (await self.traffic.erase_history(key)).failure is not None:  # noqa: ASYNC110
             await asyncio.sleep(LOOK_S)
 
     def expect_no_loss(self, keys: Iterable[str] = KEYS) -> None:
-        """A copy will survive of every command that these documents have acknowledged: even an announced loss is a violation.
+        """Declare that every command these documents have acknowledged will survive. Even an announced loss is then a
+        violation.
 
-        Call it before the step that makes the copy, such as `ship`: random clients go on writing during that step.
+        Call this before the action that copies the commands, such as `ship`, because random clients keep writing during that
+        action.
         """
         self.world.journals.preserved_ms |= dict.fromkeys(keys, self.world.now_ms)
 
     async def halt(self, shard: ShardId, nodes: Iterable[NodeId] | None = None) -> int:
-        """Send a command that halts these replicas, or all. It is in the middle of an entry. Returns its number."""
+        """Send a command, in the middle of an entry, that halts the replicas on `nodes` (default: all). Return its number."""
         number = self.traffic.next_number()
         self.world.halts[number] = Halt(None if nodes is None else frozenset(nodes), crashes=False)
         await self._send_within_entry(shard, number)
@@ -91,16 +96,17 @@ class Stage:
         return number
 
     async def raise_within_entry(self, shard: ShardId, name: NodeId) -> None:
-        """Moot's own code raises an exception on one node, in the middle of an entry."""
+        """Make Moot's own code raise an exception on one node, in the middle of an entry."""
         number = self.traffic.next_number()
         self.world.raising.add((name, number))
         await self._send_within_entry(shard, number)
         await until(lambda: not self.world.raising)
 
     async def run_away(self, shard: ShardId, finishes: Iterable[NodeId] = (), *, until_on: NodeId) -> None:
-        """Send a command that only these nodes finish, in the middle of an entry. Returns at once when a node has run it.
+        """Send a command, in the middle of an entry, that only the nodes in `finishes` can finish.
 
-        until_on: must lead, or be sure to run the command. A follower never runs one that it has promised to leave out.
+        until_on: return as soon as this node has started the command. It must be the leader, or otherwise be certain to run the
+        command: a follower never runs a command that it has already agreed to skip.
         """
         number, ran = self.traffic.next_number(), self.world.runaways_run
         self.world.runaways[number] = dict.fromkeys(finishes, 0.1)
@@ -113,20 +119,20 @@ class Stage:
         leader.freeze()
         life = leader.lives
         for channel, each in (("note", traffic.next_number()), ("halt", number), ("note", traffic.next_number())):
-            world.loop.begin(traffic.send(key, channel, each, keyed=each == number))  # a key would hide a second run
+            world.loop.begin(traffic.send(key, channel, each, keyed=each == number))  # deduplication would hide a rerun
             await asyncio.sleep(GATHER_S)
         leader.thaw(life)
 
     def ignore_inquiries(self, name: NodeId) -> None:
-        """Until it restarts, a node does not answer questions about interrupted commands, as if they were lost."""
+        """Make a node drop queries about interrupted commands until it restarts."""
         self._ignore(name, AbortQuery)
 
     def ignore_verdicts(self, name: NodeId) -> None:
-        """Until it restarts, a node gets neither reports on diverged documents nor their repairs, as if they were lost."""
+        """Make a node drop divergence reports, and the corrections for diverged documents, until it restarts."""
         self._ignore(name, VerdictItem)
 
     def ignore_invitations(self, name: NodeId, shard: ShardId) -> None:
-        """Until it restarts, a node gets no invitations to a shard, as if they were lost."""
+        """Make a node drop invitations to join a shard until it restarts."""
         inbox = self.world.nodes[name].core._inbox
         row = inbox.rows[InviteItem]
 
@@ -141,23 +147,23 @@ class Stage:
         inbox.rows = {**inbox.rows, kind: inbox.rows[kind]._replace(handle=lambda *_: None)}
 
     def postpone_rebuilds(self, *names: NodeId) -> None:
-        """Until they restart, these nodes do not ask for the state of a replica that has applied what halts their own."""
+        """Until these nodes restart, keep their halted replicas from requesting a snapshot from a replica that did not halt."""
         for name in names:
             setattr(self.world.nodes[name].core._transfers._receiving, "look_after", lambda *_: None)  # noqa: B010
 
     def remove_cause(self, number: int) -> None:
-        """The command with this number halts no replica any more."""
+        """Stop the command with this number from halting replicas."""
         self.world.halts[number] = Halt(frozenset(), crashes=False)
 
     # -- shards ------------------------------------------------------------------------------------------------------
 
     async def leader(self, shard: ShardId) -> SimulatedNode:
-        """The node that serves a shard, apart from partitioned ones."""
+        """Wait until a node that is not partitioned serves the shard, and return that node."""
         await until(lambda: any(each.serves for each in self._replicas(shard)))
         return self.world.nodes[next(each.node for each in self._replicas(shard) if each.serves)]
 
     async def elect(self, shard: ShardId, name: NodeId) -> None:
-        """Transfer the leadership of a shard."""
+        """Transfer the leadership of a shard to the given node."""
 
         def transfer(core: NodeCore, now_ms: float) -> None:
             with suppress(ClusterError):
@@ -168,7 +174,7 @@ class Stage:
             await asyncio.sleep(LOOK_S)
 
     async def split(self, shard: ShardId, at: int) -> ShardId:
-        """Split a shard at a hash, and return the id of the new one."""
+        """Split a shard at a hash, and return the ID of the new shard."""
         while True:
             with suppress(ClusterError):
                 await self.traffic.split(self._place, shard, at)
@@ -179,21 +185,21 @@ class Stage:
                 return child
 
     async def begin_split(self, shard: ShardId, at: int) -> None:
-        """Split a shard at a hash, and return when its leader has applied that. The new shard may have no leader."""
+        """Split a shard at a hash, and return once its leader has applied the split. The new shard may have no leader yet."""
         while (await self.leader(shard)).core.replicas[shard].cache.interval[1] > at:
             with suppress(ClusterError):
                 await self.traffic.split(self._place, shard, at)
             await asyncio.sleep(2 * LOOK_S)
 
     async def move(self, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
-        """Move a replica."""
+        """Move a shard's replica from one node to another."""
         while leaving in dict((await self.leader(shard)).core.replicas[shard].raft.configuration.places).values():
             with suppress(ClusterError):
                 await self.traffic.move(self._place, shard, leaving, joining)
             await asyncio.sleep(LOOK_S)
 
     async def move_unreported(self, shard: ShardId, moves: Mapping[NodeId, NodeId]) -> None:
-        """Move replicas from some nodes to others. Returns before the leader has reported any of that to the system shard."""
+        """Move replicas between nodes, and return before the leader has reported any of the moves to the system shard."""
         reporters = [node.core.placement.map_sync for node in self.world.machines.existing]
         for each in reporters:
             setattr(each, "look_at", lambda *_: False)  # noqa: B010
@@ -201,12 +207,12 @@ class Stage:
             command = self.world.loop.begin(self.move(shard, leaving, joining))
             while shard in self.world.nodes[leaving].core.replicas:  # noqa: ASYNC110
                 await asyncio.sleep(LOOK_S)
-            command.cancel()  # it would wait for the map
+            command.cancel()  # the move would wait for the shard map to be updated
         for each in reporters:
             delattr(each, "look_at")
 
     async def demote_followers(self, shard: ShardId, spared: NodeId | None = None) -> None:
-        """Make the leader of a shard its only voter, apart from the follower on the node `spared`."""
+        """Demote all followers of a shard to learners, except the one on the node `spared`."""
 
         def demote(core: NodeCore, now_ms: float) -> None:
             replica = core.replicas[shard]
@@ -222,11 +228,11 @@ class Stage:
             await asyncio.sleep(LOOK_S)
 
     def silence(self, shard: ShardId, name: NodeId) -> None:
-        """A replica stops voting until its node is restarted."""
+        """Make a replica stop voting until its node restarts."""
         self.world.nodes[name].ask(lambda core, now_ms: silence(core, shard, now_ms))
 
     def break_code(self, shard: ShardId, name: NodeId) -> None:
-        """A replica cannot run the code of its documents until its node is restarted."""
+        """Halt a replica until its node restarts, as if it could not load the code of its documents."""
 
         def halt(core: NodeCore, now_ms: float) -> None:
             replica = core.replicas[shard]
@@ -248,7 +254,7 @@ class Stage:
     # -- machines ----------------------------------------------------------------------------------------------------
 
     def partition(self, name: NodeId) -> None:
-        """Cut a node off from its peers and from the clients, until `destroy`."""
+        """Partition a node from its peers and from the clients, until the next call of `destroy`."""
         self.world.note("partition", name, "")
         self.traffic.avoided.add(name)
         for link in links_of(name, self.world.names):
@@ -256,7 +262,7 @@ class Stage:
             self.world.network.break_off(self.world.network.links[link])
 
     def destroy(self, *names: NodeId) -> None:
-        """Destroy these machines, and end all partitions."""
+        """Destroy these machines, and heal all partitions."""
         world = self.world
         world.machines.destroy([world.nodes[name] for name in names])
         for name in names:
@@ -271,7 +277,7 @@ class Stage:
         self.traffic.avoided.clear()
 
     def destroy_all(self) -> None:
-        """Destroy the cluster. The object store takes the uploads of its successor."""
+        """Destroy the cluster, and resume uploads for the machines on which it will be restored."""
         self.destroy(*[node.name for node in self.world.machines.existing])
         self.resume_uploads(*[name for name in self.world.names if name not in self.world.machines.destroyed])
         self.world.marks["clusters_lost"] += 1
@@ -285,43 +291,46 @@ class Stage:
     # -- the archive and the operator --------------------------------------------------------------------------------
 
     def stall_uploads(self, *names: NodeId, prefix: str = "") -> None:
-        """Only the uploads of objects with this prefix hang on these nodes. A failed upload would add a random backoff."""
+        """Make uploads with this prefix, and no others, hang on these nodes.
+
+        Failing them instead would add a random backoff.
+        """
         self.world.stores.stalled.update(dict.fromkeys(names, prefix))
 
     def resume_uploads(self, *names: NodeId) -> None:
-        """No upload hangs on these nodes any more."""
+        """Resume all uploads on these nodes."""
         for name in names:
             self.world.stores.stalled.pop(name, None)
 
     async def cut_log(self, shard: ShardId) -> None:
-        """Write until a leader with a small backlog cuts entries that the archive lacks. Its uploads must be stalled."""
+        """Write until the leader truncates unarchived entries. This requires a small backlog limit and stalled uploads."""
         keys = [self.key_in(shard)]
         await self.write(keys)
-        await self.ship()  # the object that hangs has none of the following entries
+        await self.ship()  # so that the stalled upload contains none of the following entries
         await self.write(keys, times=BACKLOG_COMMANDS)
         await self.housekeep()
 
     async def housekeep(self) -> None:
-        """Wait for the nodes' housekeeping, which cuts logs that exceed the archive's backlog, and begins bases."""
+        """Wait for the nodes' housekeeping, which truncates logs that exceed the archive's backlog limit and starts bases."""
         await asyncio.sleep(HOUSEKEEPING_S)
 
     def archived_logs(self, name: NodeId) -> list[str]:
-        """The paths of the objects with log entries that a node has uploaded, oldest first."""
+        """Return the paths of the log objects that a node has uploaded, oldest first."""
         parsed = {path: parse_log_name(path.partition("/")[2]) for path in self.world.stores.bucket.objects}
         return [path for path, log in parsed.items() if log is not None and log.node == name]
 
     async def ship(self) -> None:
-        """Wait until the nodes that reach the object store have shipped what is committed."""
+        """Wait until the nodes that can reach the object store have uploaded all committed entries."""
         archive = self.world.scenario.archive
         assert archive is not None, "the episode has an archive"
         await asyncio.sleep(2 * archive.config.every_ms / 1000 + UPLOAD_S)
 
     async def complete_archive(self) -> None:
-        """Wait until `moot status` calls the archive complete."""
+        """Wait until `moot status` reports the archive as complete."""
         await self.let_operator_work(lambda: self.world.archives.was_complete)
 
     async def isolate(self, shard: ShardId, *, on: NodeId) -> None:
-        """The operator isolates the command that has halted the replica on a node. Partitioned nodes do not answer her."""
+        """Make the operator isolate the command that halted the replica on node `on`. Partitioned nodes are not contacted."""
         replica = self.world.nodes[on].core.replicas[shard]
         command = map(str, (shard, replica.next_index, replica.health.suspected_offset))
         isolate = partial(self._operator.isolate, *command, avoided=self.traffic.avoided)
@@ -332,12 +341,12 @@ class Stage:
         await self.leader(shard)
 
     async def recover(self) -> None:
-        """Wait until the operator has recovered the shards without a majority."""
+        """Wait until the operator has recovered the shards that lost their quorum."""
         before = self.world.marks["recoveries"]
         await self.let_operator_work(lambda: self.world.marks["recoveries"] > before)
 
     async def try_recovery(self, *lost: NodeId, only: Iterable[ShardId] = ()) -> ClusterError | None:
-        """The operator types `moot shards recover` without asking `moot status`. Returns the error that refuses it."""
+        """Run `moot shards recover` without consulting `moot status`. Return the error if the command fails."""
         while True:
             try:
                 await self._operator.recover(",".join(lost), frozenset(only))
@@ -350,25 +359,25 @@ class Stage:
                 return None
 
     async def dry_run(self, *lost: NodeId, only: frozenset[ShardId]) -> RecoveryPlan:
-        """The plan of `moot shards recover --dry-run`, without an archive."""
+        """Return the plan of `moot shards recover --dry-run`, without an archive."""
         while True:
             with suppress(NodeAlive):
                 return await Recovery(self.world.machines.places, frozenset(lost), only, None).plan()
             await asyncio.sleep(RETRY_S)
 
     async def force_recovery(self, *lost: NodeId) -> None:
-        """The operator types `moot shards recover`, and follows the advice of its refusal. Then all partitions end."""
+        """Run `moot shards recover`, and follow the advice in its error message if it fails. Then heal all partitions."""
         await self._operator.recover_anyway(",".join(lost))
         self._end_partitions()
 
     async def interrupt_recovery(self, shard: ShardId, *lost: NodeId) -> None:
-        """The operator types `moot shards recover`, and presses Ctrl-C as soon as this shard has begun its new line."""
+        """Run `moot shards recover`, and interrupt it as soon as this shard has started its new timeline."""
         command = self.world.loop.begin(self.try_recovery(*lost))
         await until(lambda: any(each.raft.configuration.lineage.forks for each in self._replicas(shard)))
         command.cancel()
 
     async def let_operator_work(self, done: Callable[[], bool]) -> None:
-        """The operator follows `moot status` until a condition holds."""
+        """Let the operator follow `moot status` until `done` returns true."""
         self._operator.present = True
         await until(done)
         self._operator.present = False

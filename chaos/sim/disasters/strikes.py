@@ -1,4 +1,4 @@
-"""Carries out the random disasters of a run."""
+"""Injects the random disasters of a run."""
 
 from __future__ import annotations
 
@@ -44,7 +44,9 @@ STORE_FAILS_EARLIER_MS = 400.0
 
 
 class Strikes:
-    """Each disaster is adapted to the cluster as it is then. One that would leave nothing to repair from is skipped."""
+    """The injector of random disasters. It adapts each to the cluster's current state, and skips any that would be
+    unrecoverable.
+    """
 
     def __init__(self, world: DisasterWorld, traffic: Traffic) -> None:
         self._world = world
@@ -53,7 +55,7 @@ class Strikes:
         self._source = world.streams.named("disasters/episodes")
 
     async def cause(self, disaster: Disaster) -> None:
-        """Return when the disaster has struck."""
+        """Inject a disaster, and return once it has occurred."""
         self._world.note("disaster", type(disaster).__name__, str(disaster))
         if isinstance(disaster, MajorityLost):
             self._traffic.changes = not disaster.missed
@@ -75,7 +77,7 @@ class Strikes:
 
     async def _lose_majority(self, disaster: MajorityLost) -> None:
         world, source = self._world, self._source
-        await asyncio.sleep(ELECTION_S if disaster.missed else 0.0)  # a change that has begun can end
+        await asyncio.sleep(ELECTION_S if disaster.missed else 0.0)  # let a change in progress finish
         replicas = [each for each in self._replicas() if each.id != SYSTEM_SHARD and each.raft.configuration.voters]
         if not replicas:
             return
@@ -143,7 +145,7 @@ class Strikes:
             self._world.marks["only_voters_lost"] += 1
 
     async def _change(self, changes: tuple[Change, ...], behind: ShardReplica, voters: list[NodeId]) -> None:
-        """Change a shard while one of its replicas is partitioned. Raises ClusterError."""
+        """Change a shard while one of its replicas is partitioned. Raises ClusterError if a change fails."""
         traffic, names = self._traffic, [node.name for node in self._machines.existing]
         places = [place for name, place in zip(names, self._machines.places, strict=True) if name != behind.node]
         unused = [name for name in names if name not in voters]
@@ -167,7 +169,7 @@ class Strikes:
             await asyncio.gather(*[traffic.send(key, "note", traffic.next_number()) for key in KEYS])
 
     async def _return(self, node: SimulatedNode) -> None:
-        """Start a destroyed machine once the cluster has removed it. It must not take part any more."""
+        """Restart a destroyed machine once the cluster has removed it. The machine must not rejoin."""
         cluster = self._machines.cluster
 
         def removed() -> bool:
@@ -270,9 +272,10 @@ class Strikes:
         return [replica for node in self._machines.existing if node.up for replica in node.core.replicas.values()]
 
     def _is_repairable(self, survivors: list[SimulatedNode], *, reserves: bool = False) -> bool:
-        """Whether the operator would have spare machines, and a system shard or an archive to begin with.
+        """Return whether the operator would have enough spare machines, and a system shard replica or an archive to recover
+        from.
 
-        reserves: whether a reserve of the system shard is enough.
+        reserves: whether a reserve of the system shard is sufficient.
         """
         system = [node.core.replicas.get(SYSTEM_SHARD) for node in survivors if node.up]
         has_system = any(each is not None and each.raft.configuration.voters and not each.health.cause for each in system)
@@ -281,12 +284,12 @@ class Strikes:
 
 
 def links_of(name: NodeId, names: list[NodeId]) -> list[Link]:
-    """The links between a node and the others, in both directions."""
+    """Return the links between a node and the others, in both directions."""
     return [link for other in names if other != name for link in ((name, other), (other, name))]
 
 
 def silence(core: NodeCore, shard: ShardId, now_ms: float) -> None:
-    """Make a replica stop voting, as one does whose log contradicts its leader's."""
+    """Make a replica stop voting, as if its log contradicted the leader's."""
     replica = core.replicas.get(shard)
     if replica is not None:
         replica.silence(StorageDamaged("the leader contradicts a committed entry (asked for by the simulation)"), core._turn)

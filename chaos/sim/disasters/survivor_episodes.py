@@ -1,4 +1,4 @@
-"""Episodes in which a survivor has more than it can serve. `episodes.py` registers them."""
+"""Episodes in which a surviving replica has data that it cannot serve. `episodes.py` registers them."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
 NOTICE_MS = 3_000.0
-"""How long the operator looks for a gap in `moot status`."""
+"""How long the operator waits for `moot status` to report a gap in the archive."""
 
 
 async def survivor_without_log(stage: Stage) -> None:
-    """The survivor has more than the archive. It cannot read its vote when it restarts, so its log counts as lost."""
+    """The survivor has more entries than the archive. It cannot read its Raft vote on restart, so its log counts as lost."""
     await _outlive_archive(stage)
     node = stage.world.nodes[N1]
     node.kill(1.0)
@@ -41,17 +41,17 @@ async def survivor_without_log(stage: Stage) -> None:
 
 
 async def damage_found_by_recovery(stage: Stage) -> None:
-    """The survivor has more than the archive. The recovery itself is the first to read a damaged entry of its log."""
+    """The survivor has more entries than the archive. One of them is damaged, and the recovery is the first to read it."""
     await _outlive_archive(stage)
     replica = stage.world.nodes[N1].core.replicas[FIRST]
-    if replica.settled >= replica.log.first_index:  # a short log may just have been cut
+    if replica.settled >= replica.log.first_index:  # a short log may just have been truncated
         _damage(stage, Family.LOG, keys.log_entry(FIRST, replica.settled))
     await stage.try_recovery(N2, N3)
     stage.resume_uploads(N1)
 
 
 async def unread_damaged_record(stage: Stage) -> None:
-    """The best survivor has a damaged record that nobody has read. The other one has lost its log, and has the sound record."""
+    """The best survivor has a damaged checkpoint that has not been read. The other has an intact copy, but has lost its log."""
     await stage.elect(FIRST, N3)
     await stage.write()
     await stage.housekeep()  # N1 has applied these entries
@@ -60,11 +60,14 @@ async def unread_damaged_record(stage: Stage) -> None:
     generation = stage.world.nodes[N1].core.replicas[FIRST].cache.generation
     _damage(stage, Family.RECORDS, keys.record(keys.records_prefix(FIRST, generation), DocumentId(SPACE, KEYS[0])))
     await stage.try_recovery(N3)
-    await stage.write(KEYS[:1])  # before a new replica can rebuild the record from the log
+    await stage.write(KEYS[:1])  # before a new replica can rebuild the checkpoint from the log
 
 
 async def damaged_child_beside_parent(stage: Stage) -> None:
-    """The only survivor of a child has a damaged record that nobody has read. A parent from before the split has it sound."""
+    """A child's only survivor has an undetected damaged checkpoint.
+
+    A parent replica from before the split has an intact copy.
+    """
     await stage.elect(FIRST, N3)
     await stage.write()
     stage.expect_no_loss()
@@ -77,19 +80,22 @@ async def damaged_child_beside_parent(stage: Stage) -> None:
     stage.destroy(N2, N3)
     node.disk.flip_bit(Family.RECORDS, stage.world.streams.named("disasters/damage"), [record])
     if await stage.try_recovery(N2, N3) is not None:
-        stage.destroy(N4)  # the refusal says to stop it
-        stage.restart(N1)  # after its partition, it would take long to declare another node dead
+        stage.destroy(N4)  # the error message advises stopping N4
+        stage.restart(N1)  # after its partition, N1 would be slow to declare another node dead
 
 
 async def source_lost_after_recovery(stage: Stage) -> None:
-    """Two learners outlive their only voter. The source of the recovery is destroyed as soon as the other one is removed."""
+    """Two learners outlive their only voter. One becomes the recovery's source, and is destroyed once the other is removed."""
     command, source, _ = await _recover_from_learners(stage)
     command.cancel()
     stage.destroy(source)
 
 
 async def source_lost_during_rebuild(stage: Stage) -> None:
-    """The same, but the source is destroyed as soon as the other node has a new, empty replica. That node then restarts."""
+    """Like `source_lost_after_recovery`, but the source is destroyed once the other node has a new, empty replica.
+
+    The other node then restarts.
+    """
     command, source, other = await _recover_from_learners(stage)
     await until(lambda: bool(_running(stage, other)), every_s=0.0002)
     command.cancel()
@@ -99,8 +105,9 @@ async def source_lost_during_rebuild(stage: Stage) -> None:
 
 
 async def reserve_beside_rebuilt_parent(stage: Stage) -> None:
-    """N1 has a reserve from before a split, and has rebuilt only the parent when the source is destroyed. Every plan must
-    continue the child from that reserve.
+    """N1 has a reserve from before a split, and has rebuilt only the parent when the recovery's source is destroyed.
+
+    Every recovery plan must then recover the child from that reserve.
     """
     await stage.elect(FIRST, N3)
     await stage.elect(SYSTEM_SHARD, N2)
@@ -122,7 +129,7 @@ async def reserve_beside_rebuilt_parent(stage: Stage) -> None:
 
 
 async def unregistered_survivor(stage: Stage) -> None:
-    """The only survivor has just joined, and the archive lacks its registration."""
+    """The only survivor has just joined the cluster, and its registration is not archived."""
     world = stage.world
     await stage.write()
     stage.expect_no_loss()
@@ -141,12 +148,12 @@ async def unregistered_survivor_overtaken(stage: Stage) -> None:
     await stage.interrupt_recovery(SYSTEM_SHARD, N1, N2, N3)
     metadata = stage.world.nodes[N4].core.metadata
     while any(each.node == N4 for each in metadata.current.nodes) and len(machines.existing) < 4:
-        await machines.add()  # each join raises the version, until the recovered metadata replaces the survivor's copy
+        await machines.add()  # each join raises the metadata version, until the recovered metadata replaces N4's copy
     stage.destroy(*[node.name for node in machines.existing if node.name != N4])
 
 
 async def source_lost_beside_halted(stage: Stage) -> None:
-    """The other survivor has halted at a command. The source is destroyed as soon as that replica is removed."""
+    """One of two survivors has halted. The other is the recovery's source, and is destroyed once the halted one is removed."""
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
     stage.postpone_rebuilds(N1)
@@ -163,7 +170,7 @@ async def source_lost_beside_halted(stage: Stage) -> None:
 
 
 async def source_lost_beside_lost_log(stage: Stage) -> None:
-    """The other survivor has lost its log. The source is destroyed as soon as that replica no longer counts as lost."""
+    """One of two survivors has lost its log. The other is the recovery's source, and is destroyed once that loss is cleared."""
     await stage.elect(FIRST, N3)
     await stage.write()
     await _outlive_leader(stage)
@@ -176,7 +183,7 @@ async def source_lost_beside_lost_log(stage: Stage) -> None:
 
 
 async def halted_before_split(stage: Stage) -> None:
-    """The survivor has halted and missed a split. The archive ends after the halt, but before the survivor's log."""
+    """The survivor has halted and missed a split. The archived log ends after the halt, but before the survivor's log ends."""
     await stage.elect(FIRST, N2)
     await stage.complete_archive()
     stage.postpone_rebuilds(N1)
@@ -188,9 +195,9 @@ async def halted_before_split(stage: Stage) -> None:
     stage.expect_no_loss()
     await stage.housekeep()  # N1 has received these entries
     replica = stage.world.nodes[N1].core.replicas[FIRST]
-    halted, replica.health = replica.health, replica.health.after(HealthEvent.STOPPED)  # as if the next ones were lost
+    halted, replica.health = replica.health, replica.health.after(HealthEvent.STOPPED)  # drop later entries
     await stage.split(FIRST, HASH_SPACE // 2)
-    await stage.housekeep()  # N1 has received the map
+    await stage.housekeep()  # N1 has received the shard map
     stage.destroy(N2, N3)
     await stage.housekeep()  # no entry is in flight any more
     replica.health = halted
@@ -201,7 +208,10 @@ async def halted_before_split(stage: Stage) -> None:
 
 
 async def padded_log(stage: Stage) -> None:
-    """A record of the survivor has commands that its log has lost. The new line gets no base, and all is destroyed."""
+    """A checkpoint on the survivor includes commands that its log has lost.
+
+    All nodes are destroyed before the new timeline has a base.
+    """
     await stage.elect(FIRST, N1)
     await stage.write()
     await stage.complete_archive()
@@ -215,7 +225,10 @@ async def padded_log(stage: Stage) -> None:
 
 
 async def cut_before_fork(stage: Stage) -> None:
-    """The only voter cuts a damaged entry that the parent line never had. The new line gets no base, and all is destroyed."""
+    """The only voter truncates its log at a damaged entry that the parent timeline never had.
+
+    All nodes are destroyed before the new timeline has a base.
+    """
     node = stage.world.nodes[N1]
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N1)
@@ -235,7 +248,7 @@ async def cut_before_fork(stage: Stage) -> None:
 
 
 async def only_voter_loses_tail(stage: Stage) -> None:
-    """The disk of an only voter loses the end of its log, and keeps a record that has these commands."""
+    """The disk of a shard's only voter loses the tail of the log, but keeps a checkpoint that includes the lost commands."""
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3)
     await stage.write()
@@ -251,7 +264,10 @@ async def only_voter_loses_tail(stage: Stage) -> None:
 
 
 async def _recover_from_learners(stage: Stage) -> tuple[asyncio.Future[Any], NodeId, NodeId]:
-    """N3 is destroyed as the only voter. Returns the running recovery, its source, and the node that it has just removed."""
+    """Make N3 the only voter, destroy it, and start a recovery.
+
+    Return the running recovery, its source node, and the node whose replica it has just removed.
+    """
     await stage.elect(FIRST, N3)
     await stage.write()
     stage.expect_no_loss()
@@ -277,7 +293,7 @@ async def _checkpoint(stage: Stage) -> None:
 
 
 async def _save_one_record_ahead(stage: Stage) -> LogIndex:
-    """Two documents get commands, and N1 saves only the later one. Returns the first entry that is not saved."""
+    """Write to two documents, and make N1 checkpoint only the second. Return the index of the first entry not checkpointed."""
     node = stage.world.nodes[N1]
     await _checkpoint(stage)
     first_unsaved = LogIndex(node.core.replicas[FIRST].applied + 1)
@@ -313,13 +329,13 @@ async def _destroy_before_base(stage: Stage) -> None:
 
 
 def _damage_entry(stage: Stage, index: LogIndex) -> None:
-    """A short log may have been cut there already."""
+    """Damage an entry in N1's log, unless it has already been truncated."""
     if stage.world.nodes[N1].disk.get(Family.LOG, keys.log_entry(FIRST, index)) is not None:
         _damage(stage, Family.LOG, keys.log_entry(FIRST, index))
 
 
 async def _outlive_leader(stage: Stage) -> None:
-    """N3 is destroyed. N1 and N2 restart with all acknowledged commands, but N2 cannot read its vote."""
+    """Destroy N3. Restart N1 and N2 with all acknowledged commands, but make N2's Raft vote unreadable."""
     stage.expect_no_loss()
     await asyncio.sleep(LOOK_S)  # both have received these entries
     stage.destroy(N3)
@@ -333,7 +349,7 @@ async def _outlive_leader(stage: Stage) -> None:
 
 
 async def _outlive_archive(stage: Stage) -> None:
-    """N1 is the only survivor, and has acknowledged commands that the archive lacks."""
+    """Leave N1 as the only survivor, with acknowledged commands that are not archived."""
     await stage.elect(FIRST, N1)
     await stage.write()
     await stage.complete_archive()

@@ -1,4 +1,4 @@
-"""The load of a run: clients that write, pay and read, and an administrator who splits shards, moves replicas and deploys."""
+"""The workload of a disaster run: clients write, pay and read, while an administrator splits, moves and deploys."""
 
 from __future__ import annotations
 
@@ -41,19 +41,20 @@ MOVE_STEPS_MAX = 40
 
 
 def number_of(command: LogCommand) -> int:
-    """The number that a client gave a command; 0 for other commands."""
+    """Return the number that a client assigned to a command, or 0 if the command has none."""
     return int(msgspec.json.decode(command.payload)["number"]) if command.channel in ("note", "pay", "halt") else 0
 
 
 def halting_number(command: LogCommand) -> int:
-    """The same for a command that may halt replicas; 0 for all others."""
+    """Return the number of a command on the `halt` channel, or 0 for any other command."""
     return number_of(command) if command.channel == "halt" else 0
 
 
 class Traffic:
-    """Runs until `stop`. Every call is repeated under one idempotency key for a limited time.
+    """The workload generator of a disaster run. It retries each call for a limited time, with the same idempotency key.
 
-    changes: whether the administrator splits, moves and deploys at random. avoided: nodes that clients do not reach.
+    changes: whether the administrator splits shards, moves replicas and deploys code at random.
+    avoided: the nodes that clients cannot reach.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
@@ -66,23 +67,26 @@ class Traffic:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Begin all activities."""
+        """Start the random workload."""
         paces = ((self._write, WRITE_EVERY_S), (self._write, WRITE_EVERY_S), (self._read, READ_EVERY_S))
         for action, pause_s in (*paces, (self._change, CHANGE_EVERY_S)):
             self._tasks.append(self._world.loop.begin(self._repeat(action, pause_s)))
 
     def stop(self) -> None:
-        """End all activities."""
+        """Stop the random workload."""
         for task in self._tasks:
             task.cancel()
 
     def next_number(self) -> int:
-        """A number that no other command has."""
+        """Return a unique number for a command."""
         self._number += 1
         return self._number
 
     async def send(self, key: str, channel: str, number: int, *, keyed: bool = True, **more: object) -> Reply:
-        """Send a command, and report its acknowledgement to the checker. keyed: whether it has an idempotency key."""
+        """Send a command, and report its acknowledgement to the checker.
+
+        keyed: whether the command has an idempotency key.
+        """
         payload = msgspec.json.encode({"number": number, **more})
         idempotency_key = self._source.randbytes(16) if keyed else b""
         reply = await self._call(Operation(0, Kind.SEND, SPACE, key, CLIENT, channel, payload, idempotency_key), once=not keyed)
@@ -106,7 +110,7 @@ class Traffic:
         return await self._call(Operation(0, Kind.ERASE, SPACE, key, str(OPERATOR), "", payload))
 
     async def deploy(self) -> Reply:
-        """Deploy the journal with a changed file, so that it is another bundle."""
+        """Deploy the journal document's code with a trivial change, so that it forms a new bundle."""
         self._deployments += 1
         files = tuple((name, text + b"# deployment %d\n" % self._deployments) for name, text in BUNDLE.files)
         bundle = replace(BUNDLE, files=files).encode()
@@ -114,12 +118,12 @@ class Traffic:
         return await self._call(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
 
     async def deploy_space(self, space: str, bundle: bytes) -> None:
-        """Deploy other code than the journal. Only the episode that uses it checks its documents."""
+        """Deploy a bundle other than the journal. The checkers ignore its documents, so the calling episode must check them."""
         payload = msgspec.json.encode({"space": space, "bundle": base64.b64encode(bundle).decode()})
         await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
 
     async def deploy_parts(self, space: str, parts: list[bytes]) -> None:
-        """The same for code that is logged in these parts."""
+        """Like `deploy_space`, but log the bundle in these parts."""
         requests: list[tuple[str, object]] = [("part", {"space": space, "part": part}) for part in parts]
         requests.append(("deploy_parts", {"space": space, "parts": [bundle_hash(part).hex() for part in parts]}))
         for channel, request in requests:
@@ -127,7 +131,7 @@ class Traffic:
             await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), channel, payload))
 
     async def insist(self, operation: Operation) -> Reply:
-        """Repeat an operation until it succeeds."""
+        """Retry an operation until it succeeds."""
         if operation.kind in (Kind.SEND, Kind.CREATE):
             operation.session = self._source.randbytes(16)
         while (reply := await self._call(operation)).failure is not None:  # noqa: ASYNC110
@@ -135,7 +139,7 @@ class Traffic:
         return reply
 
     async def move(self, place: Place, shard: ShardId, leaving: NodeId, joining: NodeId) -> None:
-        """Move a replica, or give up after some steps. Raises ClusterError."""
+        """Move a replica, giving up after `MOVE_STEPS_MAX` requests. Raises ClusterError if a request fails."""
         for _ in range(MOVE_STEPS_MAX):
             step = await ask_one(place, "MoveReplica", shard_id=shard, from_node=leaving, to_node=joining)
             if step.done:
@@ -144,12 +148,12 @@ class Traffic:
             await asyncio.sleep(step.retry_after_ms / 1000)
 
     def near_middle(self, interval: Interval) -> int:
-        """A random hash at which a range can be split."""
+        """Return a random hash near the middle of a range, at which to split it."""
         start, end = interval
         return round(start + (end - start) * self._source.uniform(0.3, 0.7))
 
     async def split(self, place: Place, shard: ShardId, at: int) -> ShardId:
-        """Plan a split, and return the id of the new shard. Raises ClusterError."""
+        """Request a split, and return the ID of the new shard. Raises ClusterError if the request fails."""
         planned = await ask_one(place, "SplitShard", shard_id=shard, at=at)
         self._world.marks["disaster_splits"] += 1
         return ShardId(planned.child_shard_id)
@@ -166,7 +170,9 @@ class Traffic:
         return await answer
 
     async def _repeat(self, action: Callable[[], Coroutine[Any, Any, object]], pause_s: float) -> None:
-        """A slow action does not delay the next one for long, so that a shard that is down does not stop the others' load."""
+        """Repeat an action. The wait for each call is bounded, so that an unavailable shard does not stop the load on the
+        others.
+        """
         while True:
             await asyncio.sleep(self._source.expovariate(1 / pause_s))
             await asyncio.wait([self._world.loop.begin(action())], timeout=3 * pause_s)

@@ -1,4 +1,4 @@
-"""The world of a run with disasters, and its nodes."""
+"""The simulated world of a disaster run, and its nodes."""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ from cluster.shard.model.entries import LogCommand
 from cluster.shard.parking import RETRY_PATIENCE
 
 RESTART_MS = 100.0
-"""How long a service manager takes to restart a process that a command ended."""
+"""How long a service manager takes to restart a process that a command killed."""
 GUARD_MS = 40.0
-"""The guard's limit of time. It is short, like the election timeout of these runs."""
+"""The time limit after which a command is interrupted. It is short, like the election timeout of these runs."""
 
 
 class PlannedError(Exception):
-    """Stands for a bug in Moot. It is the only exception that a simulated node contains."""
+    """An injected exception that represents a bug in Moot. Any other unexpected exception on a node fails the run."""
 
 
 class HaltingNode(SimulatedNode):
-    """A node on which certain commands crash the process, halt the replica, raise, or run until the guard interrupts them."""
+    """A simulated node on which selected commands crash the process, halt the replica, raise, or exceed their time limit."""
 
     world: DisasterWorld
 
@@ -84,7 +84,7 @@ class HaltingNode(SimulatedNode):
         raise Killed
 
     def _run_away(self, needs: float) -> None:
-        """Play the guard for a command that needs so much patience on this node."""
+        """Simulate the time limit for a command that runs for `needs` times that limit on this node."""
         took_ms = GUARD_MS * min(needs, METER.patience or RETRY_PATIENCE)
         self._applying_ms += took_ms
         self._working_ms += took_ms
@@ -95,7 +95,7 @@ class HaltingNode(SimulatedNode):
     def _handler_failed(self, failure: HandlerFailure) -> None:
         if failure.channel == "halt":
             self.world.marks["commands_aborted"] += 1
-        elif not failure.traceback.startswith("NotDelivered: "):  # after a loss, the fate of a message may be unknown
+        elif not failure.traceback.startswith("NotDelivered: "):  # after data loss, a message's outcome may be unknown
             super()._handler_failed(failure)
 
     def suspected(self, shard: int, index: int) -> int | None:
@@ -104,7 +104,10 @@ class HaltingNode(SimulatedNode):
 
 
 class Halt:
-    """The effect of one command. nodes: where it has that effect; None for everywhere."""
+    """The fault injected for one command: it halts replicas or crashes their processes.
+
+    nodes: the affected nodes, or None for all.
+    """
 
     def __init__(self, nodes: frozenset[NodeId] | None, *, crashes: bool) -> None:
         self.nodes = nodes
@@ -112,12 +115,15 @@ class Halt:
 
 
 class DisasterWorld(World):
-    """A world without the checkers that assume that a majority always survives.
+    """The simulated world of a disaster run. It omits the checkers that assume that a majority always survives.
 
-    halts: by the number of the command. endings: how often each command has ended the process of each node.
-    runaways: by the number of the command, the patience that it needs on each node; it never ends on other nodes.
-    raising: which node raises an exception at which command, once.
-    runaways_run: which node has begun to run which of them. loop: runs the clients, the operator and the disasters.
+    halts: the fault to inject for each command number.
+    endings: for each node, how often each command has killed its process.
+    runaways: for each command number, the running time on each node as a multiple of the time limit. On unlisted nodes the
+    command never finishes.
+    raising: the (node, command number) pairs at which an exception is raised once.
+    runaways_run: the (node, command number) pairs of the runaway commands that have started.
+    loop: the event loop for the clients, the operator and the disasters.
     """
 
     node_type = HaltingNode
@@ -152,7 +158,7 @@ class DisasterWorld(World):
         return self.network.send(node.name, receiver, lane, frame, orderly=True)
 
     def stepped(self, node: SimulatedNode) -> None:
-        """The consensus checker does not apply: a recovery discards committed entries."""
+        """Skip the consensus checker, because a recovery discards committed entries."""
 
     def archived(self, name: str, body: bytes) -> None:
         self.growth.archived(name, body)
