@@ -30,7 +30,7 @@ REVOKED_AHEAD_S: Final = 5
 
 
 class Role(enum.IntEnum):
-    """A set of privileges that a principal can have in addition to using documents."""
+    """A set of privileges that a principal can be granted, beyond ordinary access to documents."""
 
     OBSERVER = 1
     """May view the cluster's status, but not the contents of documents."""
@@ -108,8 +108,8 @@ class Authority(Struct, frozen=True, array_like=True):
     """An identity provider that the cluster trusts, such as `staff` in `alice@staff`.
 
     issuer: the provider that signs its users' tokens; None if the cluster signs them.
-    anonymous: None unless this is an anonymous authority. Otherwise, the spaces whose web pages are open to unauthenticated
-    clients. Those clients all act as ANYONE, the authority's only user.
+    anonymous: for an anonymous authority, the spaces whose web pages are open to unauthenticated clients. Those clients all act
+    as ANYONE, the authority's only user. None for all other authorities.
     """
 
     name: str
@@ -141,7 +141,7 @@ class Grant(Struct, frozen=True, array_like=True):
 
 
 class Revocation(Struct, frozen=True, array_like=True):
-    """The revocation of all tokens issued to a principal up to a point in time, regardless of who issued them.
+    """The revocation of all tokens issued to a principal up to a point in time, regardless of the tokens' issuer.
 
     until_s: that point in time, in Unix seconds.
     """

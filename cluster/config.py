@@ -220,7 +220,8 @@ def _setting(legal: Range | Choice | Text | None, why: str, *, unit: str = "", c
 class NodeConfig:
     """The validated settings of one node. The constructor raises ConfigurationInvalid if a value is not valid.
 
-    origins: the source of each setting, by name, for `sources`. It is ignored when configurations are compared.
+    origins: where the value of each setting came from, by setting name, as reported by `sources`. This field is ignored when
+    configurations are compared.
     """
 
     node_id: str = _setting(

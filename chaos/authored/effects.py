@@ -20,7 +20,10 @@ from cluster.shard.model.entries import CommandKind
 
 
 class Effect(NamedTuple):
-    """A message that the document executed successfully, as recorded in its history. For an answer, `payload` is the ask ID."""
+    """A message that the document executed successfully, as recorded in its history.
+
+    If the message is an answer to an ask, `payload` is the ID of that ask.
+    """
 
     who: str
     channel: str

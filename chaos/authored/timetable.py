@@ -15,7 +15,7 @@ class Timetable:
     """A timer queue that implements `Clock` for simulated event loops, using the simulated document's clock.
 
     now_ms: returns the document's time, in Unix milliseconds.
-    wake: tells the owner of this queue how long it may wait, at most, before it must call `run`.
+    wake: called with a delay in milliseconds. The owner of this queue must call `run` within that delay.
     """
 
     def __init__(self, now_ms: Callable[[], float], wake: Callable[[float], None] = lambda delay_ms: None) -> None:

@@ -56,7 +56,7 @@ Told = Callable[[ClusterError | None], None]
 class Submit(Protocol):
     """A callback that sends a worker's answer to the document.
 
-    When the send completes, it calls its argument `told` with the error, or with None on success.
+    Its argument `told` is called when the answer has been processed, with the error or with None on success.
     """
 
     def __call__(self, who: str, payload: bytes, key: bytes, told: Told) -> None: ...

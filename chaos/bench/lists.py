@@ -34,8 +34,8 @@ class Job:
     connections, watches: the number of connections, and the number of watches on each.
     lists: whether to watch the live query instead of a document.
     pause_s: the interval between changes.
-    batches: if not zero, the generator opens none of those connections, and measures this many rounds of batched writes
-    instead.
+    batches: the number of rounds of batched writes to measure. If it is not zero, the generator measures only these rounds and
+    ignores `connections` and `watches`.
     """
 
     ports: list[int]

@@ -77,7 +77,7 @@ class Report:
     at_once_s: the time until all messages of the initial burst completed.
     at_once_refused, at_once_lost: how many messages of that burst failed with Overloaded and with other errors, respectively.
     usual, crowd: the outcomes at capacity and under overload.
-    kept: the goodput under overload, as a fraction of the goodput at capacity.
+    kept: the goodput (rate of timely, successful responses) under overload, as a fraction of the goodput at capacity.
     normal_s: the time from the end of the overload until the latency was normal, or None if that took longer than `LOOKS_S`.
     """
 

@@ -79,8 +79,8 @@ class Report:
     queue.
     viewer_bytes: the nodes' resident memory per page.
     stuck_bytes: the peak resident memory of the nodes per page that never reads from its socket.
-    stuck_ended_s: the time until the last of those pages was disconnected. It is 0 if there were no such pages, and -1 if one
-    stayed connected.
+    stuck_ended_s: the time until the last page that never reads was disconnected. It is 0 if there were no such pages, and -1
+    if one of them stayed connected.
     cpu_s: the CPU time of each process during the measurement. The generator's is under `client`.
     waited_s: the run queue time of each process.
     """
@@ -115,8 +115,8 @@ class Waiting:
 class Deltas:
     """A recorder of the delta latencies, in nanoseconds, of the simulated browser pages that are connected to one node.
 
-    It reads the clock once per event loop iteration, so that processing the first frames does not inflate the latency of the
-    others.
+    It reads the clock once per event loop iteration, so that the time spent on the first frames of an iteration does not
+    inflate the latency of the later ones.
     """
 
     def __init__(self, waiting: Waiting) -> None:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 class Access(Checker):
     """A checker that token revocations and issuer keys reach every node.
 
-    The simulated operator reports each such change to this checker once the cluster has acknowledged it.
+    The simulated operator notifies this checker of each revocation or key change that the cluster has acknowledged.
     """
 
     def __init__(self, world: World) -> None:

@@ -41,7 +41,7 @@ _BEFORE_THE_LOG = frozenset(("UNKNOWN_DOCUMENT", "DOCUMENT_DELETED", "DOCUMENT_E
 class Answers(Checker):
     """A checker that uses the positions in responses to verify exactly-once writes, write order and read consistency.
 
-    views: the view that each principal received at each position, by HTTP request.
+    views: the first view received for each combination of document, position, principal and request.
     acked: the call that was acknowledged at each position.
     """
 

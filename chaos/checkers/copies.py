@@ -11,7 +11,8 @@ from cluster.placement.tolerance import Tolerance
 class Copies(Checker):
     """A checker that no node reports more replicas to operators than exist.
 
-    It runs at the end of a simulation. All replicas have caught up by then, so it counts each running replica as a full copy.
+    It runs at the end of a simulation. All replicas have caught up by then, so the checker counts each running replica as a
+    full copy of its shard.
     """
 
     def finished(self) -> None:

@@ -27,7 +27,7 @@ Step = Callable[[State], State | None]
 class Ledgers(WorkloadChecker):
     """A checker for the simulator's `ledger` documents, which are append-only lists.
 
-    Each ledger must hold every acknowledged write once and in order, and the calls to it must be linearizable.
+    Each ledger must hold every acknowledged write once and in order, and the calls to each ledger must be linearizable.
     """
 
     def finished(self) -> None:

@@ -37,8 +37,9 @@ class Verdict(enum.Enum):
 class Interval(Generic[State]):
     """One call in a linearizability search: its time span and its effect on the model state.
 
-    step: returns the state after the call, or None if the response is inconsistent with the state before it.
-    ended_ms: infinite if the outcome is unknown.
+    step: maps the state before the call to the state after the call. It returns None if the call's response is impossible in
+    the given state.
+    ended_ms: when the call ended, or infinity if its outcome is unknown.
     label: describes the call in reports.
     """
 

@@ -25,12 +25,14 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True, eq=False)
 class LivePage:
-    """One client's watch of an aggregate or one page of an aggregate's index, with the result that it has received.
+    """One client's live query, with the result that the client has received.
+
+    The query watches either an aggregate or one page of an aggregate's index.
 
     client: the watching client.
     name: the name of the aggregate or index.
     pages: the requested page for each version of the query arguments.
-    known: for each document, the lowest value that the document's exported number can have, given what this client has seen.
+    known: for each document, the highest exported number that this client has seen. Later results must not show a lower one.
     """
 
     client: str

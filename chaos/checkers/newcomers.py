@@ -14,7 +14,8 @@ from cluster.session.identity import AHEAD_MS_MAX
 class Newcomers(Checker):
     """A checker that no document would reject the first message of a new session.
 
-    A document would do so if it mistook the new session for an old one that it has evicted from its session table.
+    A document would reject that message if it mistook the new session for an old session that was evicted from the document's
+    session table.
     """
 
     def finished(self) -> None:

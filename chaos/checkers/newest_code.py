@@ -31,8 +31,8 @@ SPACE = "ledger"
 class _Deployed(NamedTuple):
     """The code version that a read must reflect, and the cluster state from which that version was derived.
 
-    nodes: the running node processes. Each is paired with a revision number for its state of code compilation, which can change
-    when a connection breaks.
+    nodes: for each running node, its name, its process incarnation, and the revision number of its state of code compilation.
+    That revision number can change when a connection breaks.
     """
 
     version: int

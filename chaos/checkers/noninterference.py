@@ -45,9 +45,9 @@ class Transcript:
 
 
 class Noninterference:
-    """A checker that a viewer receives the same bytes at the same times in runs that differ only in values hidden from it.
+    """A checker that a viewer cannot distinguish runs that differ only in values that are hidden from the viewer.
 
-    A scenario runs several times, and the checker compares each later run with the first.
+    A scenario runs several times. In each later run, the viewer must receive the same bytes at the same times as in the first.
     """
 
     def __init__(self) -> None:

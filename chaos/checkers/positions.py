@@ -15,7 +15,7 @@ from cluster.ids import Position
 class Shown(NamedTuple):
     """A document state that a client observed.
 
-    past: the contents of an append-only list in the document at that position.
+    past: the contents of the document's append-only list in that state.
     """
 
     position: Position
@@ -25,7 +25,7 @@ class Shown(NamedTuple):
 class ShownPositions:
     """The states of one document that clients observed, used to detect a position that is reused after a divergence.
 
-    outvoted: the epochs in which a majority outvoted a replica.
+    outvoted: the epochs in which one replica's copy of the document was found to differ from that of the majority.
     healed: the epochs whose divergence has been healed completely.
     """
 

@@ -38,9 +38,9 @@ def names_of(author: int, typed: int, text: str) -> list[Character]:
 
 @dataclass(frozen=True, slots=True)
 class Stroke:
-    """One text edit by one author, expressed in character IDs instead of positions.
+    """One text edit by one author, expressed in character IDs instead of text offsets.
 
-    needs: the number of the other author's strokes that must be applied first.
+    needs: how many of the other author's edits must be applied before this one.
     after: the character that precedes the inserted text.
     """
 

@@ -85,7 +85,7 @@ class ConcurrentResult:
 class Author:
     """A simulated user who types one author's recorded edits into a `TextEditor`.
 
-    It tracks the ID of every character in the editor's text, in order to resolve each edit to a position.
+    It tracks the ID of every character in the editor's text, in order to resolve each edit to a text offset.
     """
 
     def __init__(self, number: int, recording: ConcurrentRecording) -> None:

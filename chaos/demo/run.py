@@ -83,10 +83,10 @@ class Progress:
 class Kill:
     """A planned leader kill, `delay_ms` after message number `message` is acknowledged. The node restarts after `down_ms`.
 
-    hold_at: the number of the message before which sending pauses until the previously killed node has rejoined. This keeps
+    hold_at: a message number. The writer does not send this message until the previously killed node has rejoined, which keeps
     failures from overlapping.
-    before: the number of the message before which sending pauses until the leader is dead. This ensures that some messages are
-    sent after the kill, even if a busy machine delays the kill.
+    before: a message number. The writer does not send this message until the leader is dead. Some messages are therefore sent
+    after the kill, even if a busy machine delays the kill.
     """
 
     message: int

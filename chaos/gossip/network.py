@@ -44,8 +44,8 @@ class Host:
 
     late: the events that arrived while it was paused.
     changes: the membership changes that it reported, with their times.
-    superseded_by: the highest boot generation of the same node, newer than its own, that this process has learned of; 0 if
-    none.
+    superseded_by: if this process has learned of newer processes of the same node, the highest boot generation among them.
+    Otherwise 0.
     """
 
     name: NodeId

@@ -80,7 +80,7 @@ class Writer:
 class Audience(Users):
     """The writers and viewers of a soak test, which run for the duration of an `async with` block.
 
-    The constant `WRITERS` documents the argument `writers`.
+    writers: maps the key of each document to the seconds between the messages of its writer.
     """
 
     def __init__(self, live: LiveCluster, viewers: int, writers: Mapping[str, float] = WRITERS) -> None:

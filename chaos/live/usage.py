@@ -50,7 +50,10 @@ def sample(node: str, process: psutil.Process, clients: int, storage_bytes: int,
 
 @dataclass(frozen=True, slots=True)
 class Trend:
-    """A process's median resource usage in the first and in the last third of its lifetime after the warm-up."""
+    """A process's median resource usage early and late in its lifetime.
+
+    The lifetime after the warm-up is divided into thirds. Each pair holds the medians of the first and of the last third.
+    """
 
     node: str
     lived_s: float

@@ -47,7 +47,7 @@ class Caught:
     seed: the seed that detected the mutant, or None if it survived.
     checker, what: the checker that failed, and its message.
     sick: the seeds that also fail without the mutant.
-    stumbled: the seeds that fail with the mutant, but in an unexpected checker.
+    stumbled: the seeds that fail with the mutant, but in a checker that is not expected to detect this mutant.
     """
 
     name: str

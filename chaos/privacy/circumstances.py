@@ -27,8 +27,8 @@ class Circumstance:
 
     play: runs the script with the event.
     fits: whether the event applies to a given generated document class.
-    only: if set, the event is paired only with the script (`Action`) of this name. This is for events that occur after the
-    script, and need a value that is still hidden at that time.
+    only: if set, the event is paired only with the script (`Action`) of this name. An event sets this if it occurs after the
+    script and needs a script that ends with a value still hidden.
     """
 
     play: Callable[[World, Script], bool]

@@ -88,10 +88,12 @@ TABLE: Final = Holder("Table[Note]", _REPLACE_ROW, "list({0})[-1]")
 class Place:
     """The location of the secret in a document class that the privacy tests generate.
 
-    If the place has no container (`Holder`), the secret is a top-level field, unless its visibility rule needs a record.
+    The secret can be inside a container (`Holder`). Without a container, the secret is a top-level field, except that it is
+    wrapped in a record if its visibility rule needs one.
 
     keyed: whether the secret is the key of its row, and so cannot change in place.
-    plain_draft: whether the field that holds a draft of the secret is a string, so that no other field has the secret's type.
+    plain_draft: whether the private field `draft` is a string instead of a `Note` record. The secret's field is then the only
+    one with the secret's type.
     """
 
     leaf: Leaf = STRING
@@ -135,9 +137,10 @@ class Rule:
     """The visibility rule that hides the secret in a document class that the privacy tests generate.
 
     condition: the body of its policy. Without one, the secret is private.
-    gates: the source of a gate that calls the policy `may_see`, and of an open gate with the same name.
-    only_at_exit: whether the field is private, so that a policy is evaluated only on the path (`Exit`) that could leak the
-    secret.
+    gates: the source code of two gates with the same name. The first calls the policy `may_see`, and the second admits
+    everyone.
+    only_at_exit: whether the policy guards only the path (`Exit`) that could leak the secret. The secret's field is then
+    declared private.
 
     Every condition must admit the owner, and must admit the viewer from a script's `show` operation until its `hide` operation.
     The oracle in `model.py` assumes nothing else about a rule.
@@ -242,8 +245,8 @@ class Exit:
     members: the source of the document's members that implement it.
     before, beside: the source of other classes, placed above and below the document.
     after: a statement that ends each command.
-    mistaken: whether the path's access check contains an authoring mistake. If so, it is tested only for a top-level field with
-    a policy.
+    mistaken: whether the path's access check contains an authoring mistake. If so, the path is tested only for a secret that is
+    a top-level field with a policy.
     refusable: whether `deploy` may reject a class with this path.
 
     `source.py` fills in the placeholders and adds an access check where the visibility rule needs one. The check is needed

@@ -117,7 +117,7 @@ def source_of(shape: Shape, *, upgraded: bool = False) -> str:
 class _Writer:
     """The generator of the Python source for one privacy test class.
 
-    _slot: the expression for the secret's container, or for the secret if it has none.
+    _slot: the expression for the secret's container, or for the secret itself if there is no container.
     _secret: the expression for the secret.
     """
 

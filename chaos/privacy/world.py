@@ -34,7 +34,7 @@ class Code:
 
     upgraded: loads its next version.
     slot: the name of the field that holds the secrets.
-    reader: a class that links to it.
+    reader: a document class that links to the generated class.
     varied: loads one of its `VARIANTS`.
     """
 

@@ -57,10 +57,10 @@ FROZEN: Final = 0.03
 class Provider:
     """A fake payment provider that records one charge per ask, and its refund.
 
-    lost: the asks whose charge may never be reported to the document or refunded. This happens if a worker process was killed,
-    if the ask expired before the next attempt, or if the document no longer knows the outcome of an answer.
-    repeated: the asks for which a worker process ran the function again although it still held an undelivered receipt. It also
-    contains the undo asks (requests to compensate for an answer) for which a process ran the original function.
+    lost: the asks whose charge may never be reported to the document or refunded. This happens in three cases: a worker process
+    was killed, the ask expired before the next attempt, or the document no longer knows whether it accepted an answer.
+    repeated: the asks for which a process wrongly ran the worker function. Either the process still held an undelivered receipt
+    for the ask, or the ask was an undo ask (a request to compensate for an earlier answer).
     """
 
     def __init__(self) -> None:

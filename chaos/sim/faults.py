@@ -25,8 +25,8 @@ CRASH_POINTS = ("anywhere", "stepped", "sending", "sent", "written", "synced", "
 class Fault:
     """The base class of injected faults.
 
-    A fault is active from `start_ms` to `end_ms`. Both are measured from the start of the safety phase, the part of a run in
-    which faults are injected.
+    A fault is active from `start_ms` to `end_ms`. Both times are measured from the start of the safety phase, which is the part
+    of a run in which faults are injected.
     """
 
     start_ms: float
@@ -63,7 +63,7 @@ def _short(value: object) -> str:
 class Crash(Fault):
     """A fault that crashes the process of `node` when a turn reaches `point`, and restarts the process at `end_ms`.
 
-    keep: the share of unsynced batches that survive: 1 for a process crash, less for a power failure.
+    keep: the fraction of unsynced write batches that survive: 1 for a process crash, less for a power failure.
     host_down: whether connection attempts time out. Otherwise they are refused, which proves that the process is down.
     passes: how many times the process passes `point` before it crashes there.
     """
@@ -81,7 +81,7 @@ class PowerLoss(Fault):
 
     The disks reorder unsynced writes, so a write can survive although an earlier one is lost.
 
-    keep: the share of unsynced batches that survive, as in `Crash`.
+    keep: the fraction of unsynced write batches that survive, as in `Crash`.
     """
 
     keep: float
@@ -116,7 +116,8 @@ class Wipe(Fault):
 class TornCrash(Fault):
     """A power failure on `node` that loses a synced write from the middle of its write-ahead log.
 
-    The storage engine must then fail to open. If no write follows the lost one, this is an ordinary power cut.
+    The storage engine must then fail to open. The exception is when no write follows the lost one: the fault is then an
+    ordinary power failure.
     """
 
     node: NodeId
@@ -142,9 +143,9 @@ class LeaderCrash(Fault):
 class LeaderCut(Fault):
     """A fault that partitions the current leader of `shard` from all other nodes, but not from its clients.
 
-    rate: the speed of the leader's monotonic clock during the fault. With a slow clock, it acts as leader for longer.
-    lag_ms: for how long after the partition ends only heartbeats reach the leader, as when one of the connections to a peer
-    recovers before the others.
+    rate: the speed of the leader's monotonic clock during the fault. With a slow clock, the node takes longer to step down.
+    lag_ms: the length of a period after the partition in which only heartbeats reach the leader. This models a peer whose
+    heartbeat connection recovers before its other connections.
     partly: whether one other node can still reach the leader.
     last_ms: if above 0, the delay after which that one node restarts and is partitioned from the leader too.
     way: "both", "inward" (the leader cannot receive) or "outward" (the leader cannot send).
@@ -172,7 +173,7 @@ class LeaderSlow(Fault):
 class LeaderPause(Fault):
     """A fault that pauses the current leader of `shard` just after it has read its clock.
 
-    When it resumes, it uses the stale time for one more turn, and so treats old messages as recent.
+    When the leader resumes, it uses the stale time for one more turn, and so treats old messages as recent.
     """
 
     shard: int
@@ -283,7 +284,7 @@ class SyncFails(Fault):
 class ReadsFail(Fault):
     """A fault that fails reads of one or all column families with an I/O error.
 
-    If the process exits, it restarts at `end_ms`.
+    If the error ends the node's process, the process restarts at `end_ms`.
     """
 
     node: NodeId
@@ -292,7 +293,10 @@ class ReadsFail(Fault):
 
 @dataclass(frozen=True, slots=True)
 class WritesFail(Fault):
-    """A fault that fails a node's disk writes with an I/O error, which ends its process. It restarts at `end_ms`."""
+    """A fault that fails a node's disk writes with an I/O error, which ends its process.
+
+    The process restarts at `end_ms`.
+    """
 
     node: NodeId
 
@@ -301,7 +305,7 @@ class WritesFail(Fault):
 class DiskFull(Fault):
     """A fault that fails a node's writes with a disk-full error, ending its process.
 
-    It restarts at `end_ms` with free space.
+    The process restarts at `end_ms` with free disk space.
     """
 
     node: NodeId

@@ -31,8 +31,8 @@ class LoneNode:
 
     engine: its disk.
     generation: its boot generation (see `CoreDependencies`).
-    lost: the other nodes of its cluster, all of which were lost. It is empty for the node of a newly restored cluster, which
-    reads the run's archive but never writes to it.
+    lost: the other nodes of its cluster, all of which were lost. The list is empty if this node forms a newly restored cluster.
+    Such a node reads the run's archive but never writes to it.
     """
 
     def __init__(self, world: World, name: NodeId, engine: MemoryEngine, generation: int, lost: list[NodeId]) -> None:

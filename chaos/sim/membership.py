@@ -68,7 +68,7 @@ class SimulatedMembership:
     """The real membership tasks of one simulated node process: registration, joins, draining and gossip.
 
     known: the cluster's nodes as this node knew them before its process last stopped.
-    keep: saves that list for the node's next process.
+    keep: saves the cluster's nodes, which the node's next process receives as `known`.
     secrets: the cluster secrets; None in a plain cluster.
     """
 

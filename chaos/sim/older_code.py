@@ -34,7 +34,7 @@ def as_of_0_2(bundle: bytes) -> bytes:
 class OlderCode(Observer):
     """A simulated operator that deploys a bundle in the newest format to a cluster whose bundles all date from release 0.2.
 
-    newest: the bundle to deploy, if the scenario enables it.
+    newest: the bundle to deploy, if the scenario has such a deployment.
     """
 
     def __init__(self, world: World, newest: bytes) -> None:

@@ -30,8 +30,8 @@ PATIENCE_MS = 4_000.0
 class Errand:
     """A scheduled task for the simulated operator: a replica move or a leadership transfer.
 
-    leaving: the index of the source node among the shard's members, modulo their number.
-    joining: the index of the target node among all other nodes, modulo their number.
+    leaving: selects the node that gives up its replica. It is an index into the shard's members, and wraps around.
+    joining: selects the node that receives the replica. It is an index into the nodes that are not members, and wraps around.
     handover: whether to transfer leadership to the member with index `joining` instead of moving a replica.
     """
 

@@ -125,7 +125,8 @@ SMALL_CROWDS = 0.3
 class Limits:
     """The size, settings and timing parameters of one simulated cluster. Most fields are named after a production setting.
 
-    entry_cost_ms: the simulated time to apply a log entry. It lets a node use up its time slice for applying entries.
+    entry_cost_ms: the simulated time to apply a log entry. Without this cost, a simulated node would never use up its time
+    slice for applying entries.
     drift: the rate of each node's monotonic clock.
     skew_ms: the error of each node's wall clock.
     sync_ms: the average duration of a disk sync.
@@ -141,7 +142,8 @@ class Limits:
     snapshot_bytes_per_second: the rate limit for snapshot and history transfers.
     leader_fault: a fault that continues to affect one leader after all other faults are healed.
     crowds: the thresholds at which viewers of the same document are served together, as a watch group.
-    notice_after_ms: how long a leader waits to piggyback a new commit index on new entries before it sends the index alone.
+    notice_after_ms: how long a leader waits to piggyback a new commit index on new entries before it sends the commit index in
+    a message of its own.
     """
 
     nodes: int

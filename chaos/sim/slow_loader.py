@@ -25,8 +25,8 @@ DEPLOYED_MS = 1_500.0
 class SlowLoader(AnalysedLoader):
     """A code loader for one simulated node process, which makes each bundle available only after a random analysis delay.
 
-    runs: whether the simulated process is currently executing, as opposed to a checker that inspects its documents. Loading is
-    delayed only while this is true, and never in a document author's chaos test.
+    runs: true while the simulated process is executing, and false while a checker inspects the process's documents. Loading is
+    delayed only while this is true. It is never delayed in a document author's chaos test.
     """
 
     def __init__(self, loader: BundleLoader, node: SimulatedNode) -> None:

@@ -32,7 +32,7 @@ SPACE, KEY = "counter", "limited"
 
 
 class SpaceSettings(Observer):
-    """A simulated space owner that changes the space's limits during faults, and checks that they are enforced.
+    """A simulated space owner that changes the space's limits during faults, and checks that the limits are enforced.
 
     It is active in runs that have randomly generated documents.
     """

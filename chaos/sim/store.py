@@ -47,7 +47,7 @@ class ArchivePlan:
     away_ms: the store's outages, as (from, until) within the phase in which faults are injected.
     restored: whether a new cluster is restored from the archive at the end.
     outlived: whether, before that restore, the cluster is recovered from quorum loss on one surviving machine.
-    late: whether the surviving machine has been down since the faults ended.
+    late: whether the surviving machine has been down from the end of the faults until that recovery.
     """
 
     config: ArchiveConfig

@@ -629,7 +629,8 @@ class LobbyWork(Workload):
 class RemadeWork(Workload):
     """A workload generator for `ledger` documents that are deleted and recreated while new code is being distributed.
 
-    Messages in flight are then validated against the old ledger's code, but run on the new ledger's code.
+    A message in flight can then be validated against the code of the deleted document, but run on the code of the recreated
+    one.
     """
 
     def draw_remade(self, upgrades_ms: tuple[float, ...], *, pipelined: bool) -> tuple[Work, ...]:

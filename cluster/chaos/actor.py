@@ -54,7 +54,10 @@ class Call:
 
 
 class Message:
-    """A message from an actor that is sent when it is awaited. The await returns the handler's result or raises its refusal."""
+    """A message from an actor (a simulated user) to the document under test.
+
+    Awaiting this object sends the message, and returns the handler's result or raises the handler's refusal.
+    """
 
     __slots__ = ("_send", "call", "sent")
 

@@ -37,7 +37,7 @@ class Chaos(Generic[DocumentT]):
 
     actors: the principals of the simulated users. A repeated name is one user with two connections. The first actor creates the
     document.
-    key: the document's key, if it matters.
+    key: the document's key. Set it only if the test depends on a specific key.
     create: the arguments of the document's constructor.
     lasts: how much simulated time passes during a run. Make it long enough for the document's alarms to fire.
     later: versions of the document class that are deployed during the run, in this order.

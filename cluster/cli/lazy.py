@@ -38,7 +38,7 @@ class Listed(NamedTuple):
 class Group(NamedTuple):
     """The declaration of a group of CLI subcommands.
 
-    modules: the space-separated command names in each module.
+    modules: maps each module to the names of the commands that it defines, separated by spaces.
     details: the help text that follows the summary.
     defaults: for each command, the option defaults that this group overrides.
     """

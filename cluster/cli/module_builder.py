@@ -114,8 +114,8 @@ class _Source(NamedTuple):
     """The source files of a compiled document, and the command that builds them.
 
     saved: the modification time of each file in nanoseconds, including sibling and nested files that the source may include.
-    product: the path of the build output. It is set only if building is slow or needs a compiler that may not be installed, so
-    that an up-to-date output can be reused.
+    product: the path of the build output, which is reused if it is up to date. The path is set only if building is slow or
+    needs a compiler that may not be installed.
     """
 
     name: str

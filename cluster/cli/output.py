@@ -77,7 +77,7 @@ def only_text() -> None:
 
 
 class _Output(Console):
-    """A Rich console that escapes control characters and wraps only when it writes to a terminal or COLUMNS is set.
+    """A Rich console that escapes control characters and wraps lines only on a terminal or if COLUMNS is set.
 
     Files and pipes receive unwrapped lines. The escape sequences of styles are preserved.
     """

@@ -51,9 +51,10 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 class Cluster(Target):
     """A CLI command's handle on the cluster that the command-line options select.
 
-    The cluster is resolved lazily on each use, so errors in the command's other arguments are reported first. Every member
-    raises CommandFailed if no cluster is specified. Calls raise Unreachable or the cluster's own error. The `who` parameter of
-    a method is the principal to act as, or empty for the default principal.
+    The options are resolved only when the handle is used, so that errors in the command's other arguments are reported first.
+    Every method and property raises CommandFailed if no cluster is specified. Methods that call the cluster raise Unreachable
+    or the error that the cluster returns. The `who` parameter of a method is the principal to act as, or empty for the default
+    principal.
     """
 
     @property

@@ -40,7 +40,7 @@ Reply = Callable[[str, str, str, Any], Awaitable[Any]]
 
 
 class Ask:
-    """A request from a document. This client holds a lease on it, and the ask is redelivered if the lease expires.
+    """A request from a document. This client holds a lease on the request, which is redelivered if the lease expires.
 
     document: the document that issued the ask.
     id: the ask's ID, which is the same on every delivery.

@@ -155,7 +155,7 @@ def background() -> Background:
 class Opened:
     """The owner of an open client.
 
-    It closes the client once the application references neither the client nor any object derived from the client.
+    It closes the client once the application references neither the client nor any object obtained from the client.
     """
 
     def __init__(self, background: Background, opening: AbstractAsyncContextManager[Any], client: object) -> None:

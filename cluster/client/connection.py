@@ -74,7 +74,7 @@ FIRST_TRIED_MAX: Final = 3
 
 
 class Connection:
-    """The driver of one client session, which maintains a stream to a gateway and fails over when it breaks.
+    """The driver of one client session, which maintains a stream to a gateway and fails over when the stream breaks.
 
     `start` returns once the first stream is open, and `stop` ends the session.
     """

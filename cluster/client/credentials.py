@@ -56,8 +56,8 @@ class Credentials:
     ca: the CA certificate (PEM) that verifies the gateways; empty to use the system's trust store.
     server_name: the host name to verify certificates against, if it differs from the host in the address.
 
-    Connections use TLS if `token` or `ca` is set. Raises ContextInvalid unless exactly one of `principal` and `token` is given,
-    or if the principal is not valid in gRPC metadata.
+    Connections use TLS if `token` or `ca` is set. Exactly one of `principal` and `token` must be given, and the principal must
+    be valid in gRPC metadata. Otherwise the constructor raises ContextInvalid.
     """
 
     def __init__(

@@ -28,8 +28,8 @@ _WRONG_TIME: Final = (9, 10)
 class HandshakeFailed(RejectedError):
     """The TLS handshake failed: only one side uses TLS, or the gateway's certificate could not be verified.
 
-    cause: `authority`, `name` or `time` if the certificate's issuer, host name or validity period is wrong. It is
-        `plain_gateway` if the gateway does not use TLS, and `plain_text` if the client does not.
+    cause: `authority`, `name` or `time` for a certificate with a wrong issuer, host name or validity period, respectively. It
+        is `plain_gateway` if the gateway does not use TLS, and `plain_text` if the client does not.
     address: the gateway's address.
     """
 

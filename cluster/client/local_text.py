@@ -54,7 +54,7 @@ class LocalText:
     """A client's copy of a collaboratively edited text, including its unacknowledged edits.
 
     text: the text that the local user sees.
-    base: the index of the latest document state that the text includes.
+    base: the index of the latest document position whose edits `text` includes.
     """
 
     __slots__ = ("_answered", "_arrived", "_document", "_earliest_base", "_in_flight", "_sent", "_waiting", "base", "text")

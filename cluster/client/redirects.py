@@ -21,7 +21,7 @@ CONNECT_TIMEOUT_S = 1.0
 class Redirects:
     """The handler of gateway redirects for one session, which probes the suggested gateways before switching.
 
-    leave: called with a gateway's address to end the session's stream to that gateway, if there is one. The session then
+    leave: called with a gateway's address. If the session has a stream to that gateway, it ends the stream. The session then
     reconnects to the next address.
     """
 

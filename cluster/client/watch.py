@@ -54,8 +54,8 @@ class Change:
 class Arrivals:
     """The buffer of deltas and errors that a watch has received but not yet consumed.
 
-    The connection references this buffer rather than the watch. An abandoned watch can therefore be garbage-collected. A task
-    that is waiting for the next change is not collected, because the buffer keeps it alive.
+    The connection holds a reference to this buffer but none to the watch, so that an abandoned watch can be garbage-collected.
+    A task that is waiting for the next change is not collected, because the buffer holds a reference to that task.
     """
 
     __slots__ = ("closed", "deltas", "failure", "news", "refusals")
@@ -93,7 +93,8 @@ class Watch:
     """A subscription to one document: `async for change in watch`. If the watch fails, the iterator raises the error.
 
     A watch uses credit-based flow control: the server sends at most `Settings.watch_credit_bytes` of changes that your code has
-    not consumed yet. A slow consumer therefore receives fewer, larger changes instead of a growing backlog.
+    not consumed yet. At that limit the server combines further changes, so a slow consumer receives fewer, larger changes
+    instead of a growing backlog.
 
     The watch ends when its `async with` block exits, when `close()` is called, or when it is garbage-collected.
     """

@@ -98,7 +98,8 @@ class Series:
 class Meter:
     """The execution counters and temporary state of the current command or read.
 
-    steps_left, calls_left: the remaining budget. A negative value means that it is exhausted.
+    steps_left, calls_left: the remaining budgets for steps and for call depth. A negative value means that the budget is
+    exhausted.
     semantics: the bundle format of the running code (see `SEMANTICS`).
     limit: the name of the limit that was reached, or empty.
     refusal: in bundle format 1, the first refusal raised. It takes effect even if the handler catches it.
@@ -108,8 +109,9 @@ class Meter:
     on_print: during development, a callback for each printed line, including lines printed by views.
     stored: the author's lists and dicts that were copied into the state or a record, by object ID.
     sends: whether values are being copied in order to be sent. Author code may then modify and reuse the originals.
-    kept: the caches of `cached_property` and `functools.cache`, keyed by the object's ID and the property's name, or by the
-    function's ID and its arguments. Each entry references the object or function, so that the ID is not reused.
+    kept: the cached results of `cached_property` and `functools.cache`. The key is the object's ID and the property's name for
+    the former, and the function's ID and its arguments for the latter. Each entry references the object or function, so that
+    the ID is not reused.
     loads: whether the modules of a bundle are being loaded.
     uploads: whether the values being decoded may refer to uploaded files (`cluster.documents.state.blob`).
     emitted: the events that the command emitted (see handlers/events.py).
@@ -117,7 +119,7 @@ class Meter:
     run: a sequence number of commands and reads, by which the node's guard (a watchdog) distinguishes one long run from many
     short ones.
     series: the group of executions with a shared time limit (`Series`) that the running code belongs to, if any.
-    patience: a multiplier for the guard's limits on the next run. 0 disables the guard.
+    patience: a multiplier for the limits that the guard applies to the next command or read. 0 disables the guard.
     """
 
     steps_left: int = _UNMETERED

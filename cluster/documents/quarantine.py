@@ -29,8 +29,8 @@ Result = TypeVar("Result")
 class ReadAborted(Exception):
     """Raised when a read is interrupted, or is rejected because it was interrupted recently (see `Quarantine`).
 
-    The read produces no value. Unlike an error in author code, this result is not a function of the state, so it must not be
-    cached.
+    The read produces no value. Unlike an error in author code, an aborted read is not determined by the document's state, so
+    the abort must not be cached as the read's result.
 
     limit: the limit that was exceeded: `steps`, or one of the values of `Runaway.limit`.
     told: the author's source line and the cause, for operators.

@@ -95,7 +95,7 @@ PAGE_CHANNEL = "-page"
 class Code(enum.IntEnum):
     """The status code of a command's outcome.
 
-    The values must not change, because they are hashed into each document's digest chain and stored with command results.
+    The values must not change, because they are hashed into each document's hash chain and stored with command results.
     """
 
     OK = 0
@@ -197,8 +197,8 @@ class Emission(Struct, frozen=True):
     """An event that a command emitted to the document's current viewers. It is not stored.
 
     body: canonical JSON.
-    admits: a function that returns whether a viewer receives the event, or None if all viewers do. It runs a policy of the
-    emitting document on the state that the document has when `admits` is called.
+    admits: a function that returns whether a viewer receives the event, or None if all viewers do. The function runs a policy
+    of the emitting document, which sees the document's state at the time of the call.
     audience: the viewers that may receive the event; None if there is neither a gate nor a policy.
     """
 
@@ -229,14 +229,14 @@ class Outcome(Struct, gc=False):
         FAILED    {"error_id"}
         BUDGET    {"limit"}
         DENIED    {} from the gate or {"by": "allow"} from the handler's policy, with "error_id" if the policy failed
-    writes: the canonical encoding of the tracked writes, empty unless OK. It is hashed into the document's digest chain.
+    writes: the canonical encoding of the tracked writes, empty unless OK. It is included in the document's hash chain.
     changes: an entry for the document's ring buffer of recent changes, opaque to the shard. None if no viewer can see a change.
     change_bytes: the approximate size of `changes`, used to bound the ring buffer.
     steps: the steps used.
     error: the traceback of author code, for operators (FAILED, BUDGET, or DENIED by a policy that failed). It is never sent to
-    clients and is not part of the chain.
+    clients and is not part of the hash chain.
     error_id: the ID of that error.
-    emitted: the events of a command that ended in OK, or None. They are neither stored nor part of the chain.
+    emitted: the events of a command that ended in OK, or None. They are neither stored nor part of the hash chain.
     """
 
     code: Code
@@ -416,9 +416,9 @@ class Followed(Merged, Protocol):
 class Total(Followed, Protocol):
     """The value of an aggregate over a set of documents.
 
-    Its result has three keys. `documents` is the number of documents included. `left_out` is the number omitted because they
-    run a different code version or their export failed. `value` holds the measures by name. Documents that export None count
-    toward neither number.
+    Its result has three keys. `documents` is the number of documents included. `left_out` is the number of documents that were
+    omitted because they run a different code version or their export failed. `value` holds the measures by name. Documents that
+    export None count toward neither `documents` nor `left_out`.
     """
 
     @property
@@ -655,8 +655,8 @@ class Instance(Protocol):
     """An in-memory document: the state machine that executes commands and serves views.
 
     Each optional feature is a property that returns an object, or None if the document does not have the feature. These
-    properties are cheap to read, and all except `outbox` are constant. By default, a subclass has no optional features and its
-    method `expect` rejects every command.
+    properties are cheap to read, and all except `outbox` keep their value for the life of the instance. By default, a subclass
+    has no optional features and its method `expect` rejects every command.
     """
 
     @property

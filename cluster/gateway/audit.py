@@ -149,7 +149,8 @@ _ADDRESSES: Final[dict[str, str]] = {}
 class Budget:
     """A per-second rate limit on audit log lines.
 
-    After lines were suppressed, the first line that is logged in a later second reports how many.
+    Lines above the limit are suppressed. The first line that is logged in a later second reports the number of suppressed
+    lines.
 
     most: the number of lines allowed per second.
     what: the kind of line, as named in that report.

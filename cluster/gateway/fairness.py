@@ -42,8 +42,8 @@ class _Use:
     """One principal's current usage of a gateway.
 
     streams: the number of open streams.
-    operations_until, bytes_until: the state of the rate limiters for operations and for bytes. Each is a virtual time that
-    advances with every accepted batch.
+    operations_until, bytes_until: the state of the rate limiters for operations and for bytes. Each value is the time at which
+    the principal's accepted batches would be finished if they were processed at exactly the allowed rate.
     """
 
     __slots__ = ("bytes_until", "operations_until", "streams")

@@ -62,7 +62,7 @@ class Rules:
 class Site:
     """The host names and origins that an HTTP server accepts.
 
-    The Host header may name any port, because a load balancer, tunnel or container may be in between.
+    The Host header may name any port, because a load balancer, tunnel or container may map another port to this server.
 
     The rule for the Origin header depends on whether the server has TLS:
     - Without TLS, Origin must match Host, or name this server at its own port. A page from another local server is therefore

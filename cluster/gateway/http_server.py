@@ -66,8 +66,8 @@ class Connection(DirectConnection):
 
     live: takes over connections that upgrade to WebSockets. If it is None, uvicorn handles upgrades.
     connections_max: the connection limit (see `CONNECTIONS_MAX`).
-    crowded: the application that serves connections above that limit. If it is set, no such connection is closed, because the
-    listener that accepted them enforces its own limit.
+    crowded: the application that serves the connections above `connections_max`. If it is set, this class never closes a
+    connection for exceeding the limit, because the listener that accepted the connection enforces a limit of its own.
     """
 
     def __init__(
@@ -366,7 +366,7 @@ class HttpServer(_OwnPort):
 
 
 class HttpGateway(_OwnPort):
-    """A server for documents on a separate HTTP port. It counts its operation limits separately from the gRPC port.
+    """A server for documents on a separate HTTP port. Its operations do not count toward the gRPC port's limits.
 
     Other nodes do not know this port, so web pages that are served from it cannot fail over to other nodes.
 

@@ -44,7 +44,8 @@ class Limits:
     open_timeout_ms: a session must open within this time of its first byte.
     unary_timeout_ms: the timeout of a unary call that has no deadline.
     users_max: the users whose sessions share one gRPC stream.
-    calls_max: the concurrent RPCs of the whole gateway. The same number limits the users of all shared streams together.
+    calls_max: the concurrent RPCs of the whole gateway. Separately, the total number of users on all shared streams must not
+        exceed this value.
     unary_open_max: the unary operations that await a reply from the backend.
     connections_max: the client connections across all protocols. Further ones get an error.
     sockets_max: the WebSockets of the whole gateway.

@@ -52,8 +52,9 @@ def discreet(backend: Backend, identity: Identity) -> Backend:
 
 
 class RedactingBackend:
-    """A `Backend` wrapper that hides from unauthorized callers whether a document exists, and writes denied requests to the
-    audit log.
+    """A `Backend` wrapper that hides the existence of documents from unauthorized callers.
+
+    It also writes denied requests to the audit log.
     """
 
     def __init__(self, backend: Backend, identity: TokenIdentity) -> None:

@@ -59,8 +59,8 @@ class Client(Protocol):
 class Gateway:
     """The server that exposes a backend to clients over gRPC, WebSockets and HTTP. It can be started only once.
 
-    host: the address to listen on. If it is not a loopback address, `identity` must verify credentials, because a principal
-    that is merely claimed in a header is accepted only from loopback.
+    host: the address to listen on. A principal that is merely claimed in a header is accepted only from loopback, so on any
+    other address `identity` must verify credentials.
     port: the port to listen on. 0 selects a free port.
     also: additional local addresses, for a gateway without TLS. An address that is in use is skipped.
     clock_ms: a non-decreasing Unix clock in milliseconds, for the timestamps in session IDs.

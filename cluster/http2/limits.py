@@ -31,11 +31,11 @@ class Http2Limits:
     idle_frames_max: frames that make no progress: SETTINGS, PRIORITY, unknown types, empty DATA, late frames for a stream that
         the server has closed, and tiny window updates.
 
-    Keepalive is enforced as in gRPC's own servers. A peer earns a strike if it pings twice within `ping_interval_min_ms`
-    without having been sent anything in between, and gets GOAWAY with `too_many_pings` once it has more than `ping_strikes_max`
-    strikes. The server pings a silent peer after `keepalive_ms`, and closes the connection if nothing arrives within
-    `keepalive_timeout_ms`. Both timeouts are short, because documents consider a hung viewer connected until the timeouts
-    expire. A peer that is still reading earlier output gets more time.
+    Keepalive is enforced as in gRPC's own servers. A peer earns a strike if it pings twice within `ping_interval_min_ms` and
+    the server has sent it nothing in between. After more than `ping_strikes_max` strikes, the peer gets GOAWAY with
+    `too_many_pings`. The server pings a silent peer after `keepalive_ms`, and closes the connection if nothing arrives within
+    `keepalive_timeout_ms`. These two timeouts are short, because a document considers a hung viewer to be connected until both
+    have expired. A peer that is still reading earlier output gets more time to answer the ping.
     """
 
     streams_max: int = 1024

@@ -49,7 +49,10 @@ class Waiting(Served, Protocol):
 
 
 class Line:
-    """The admission queue for the unauthenticated requests on one connection. Call `go_on` after every change."""
+    """The admission queue for the unauthenticated requests on one connection.
+
+    Call `go_on` after every change to the queued or running requests.
+    """
 
     __slots__ = ("_answered", "_back", "_served", "_waiting", "_waiting_bytes", "backlog")
 

@@ -38,12 +38,15 @@ class Http2Server:
     app: the ASGI application for non-gRPC requests over HTTP/2.
     direct: a fast-path handler that is tried before `app`.
     explain: returns the trailing metadata for a call that the server itself fails.
-    doubt: authenticates request headers. It returns None if the caller is authenticated and not anonymous. Otherwise it returns
-    the error to send if one of the caller's messages exceeds the size limit for unauthenticated clients.
+    doubt: authenticates request headers, and returns None if the caller is authenticated and not anonymous. For any other
+    caller it returns an error. The server sends that error only if one of the caller's messages exceeds the size limit for
+    unauthenticated clients.
     introducing: the path of a method that authenticates through its messages. Its handler must call `Call.prove`.
-    first: the path of a method that is exempt from `calls_max` if it is the only call on its connection.
+    first: the path of a privileged method. A call to this method is exempt from `calls_max` if its connection has no other
+    call.
     overflow: a second server, which accepts the connections above `connections_max` only to report the overload to their
-    clients. When it reaches its own limit too, further connections are closed. It starts and stops with this server.
+    clients. When the second server reaches its own limit too, further connections are closed. The second server starts and
+    stops with this one.
     """
 
     def __init__(

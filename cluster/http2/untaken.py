@@ -82,8 +82,8 @@ class Backlog:
     is_paused: whether the socket is currently not writable.
     bytes: the bytes that are reserved or waiting to be read.
     stalled: the number of consecutive checks in which the client made no progress.
-    wakes: the callbacks of waiting responses. They run on every periodic check, because this object is not notified when other
-    connections free capacity.
+    wakes: the callbacks of the responses that are waiting for memory. They run on every periodic check, because this object is
+    not notified when other connections free capacity.
     """
 
     def __init__(self, untaken: Untaken, transport: asyncio.Transport, *, is_paused: bool = False) -> None:

@@ -56,8 +56,8 @@ class Proof:
 
     uri: `moot://CLUSTER/node/NAME` or `moot://CLUSTER/gateway/NAME`.
     key: the fingerprint of the certificate's key.
-    current: whether the cluster's current CA signed it. Earlier CAs may be compromised, so a certificate that one of them
-    signed is accepted only if its key belongs to a registered node.
+    current: whether the cluster's current CA signed the certificate. Earlier CAs may be compromised, so a certificate from an
+    earlier CA is accepted only if the certificate's key belongs to a registered node.
     """
 
     uri: str

@@ -42,9 +42,9 @@ class Request(Struct, frozen=True, forbid_unknown_fields=True):
     key: the key of a new document.
     force: see Simulation.deploy.
 
-    The action `world` starts a run of a scenario and records what `who` receives. The action `compare` checks that those runs
-    leaked none of the secrets, which are passed in `value`. The action `forget` discards the runs. See
-    `cluster.simulate.worlds`.
+    Three actions test for privacy leaks. The action `world` starts one run of the test's scenario and records what `who`
+    receives. The action `compare` checks that those runs leaked none of the secrets, which are passed in `value`. The action
+    `forget` discards the runs. See `cluster.simulate.worlds`.
     """
 
     do: str

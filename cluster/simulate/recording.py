@@ -31,7 +31,7 @@ class Received:
 
     channel: the kind of message, such as "patch" or "answer".
     parts: all its bytes, by component name.
-    after, through: the range of positions whose commands produced it.
+    after, through: the positions of the commands that produced the message, from `after` (exclusive) to `through` (inclusive).
     history: reads a document's history from the node that sent it.
     """
 

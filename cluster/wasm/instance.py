@@ -28,7 +28,7 @@ _PAIR: Final = Struct("<II")
 
 
 class _Room(ctypes.Structure):
-    """A scratch buffer for wasmtime's output parameters and for guest function arguments, which take 16 bytes each."""
+    """A scratch buffer for wasmtime's output parameters and for guest function arguments. Each argument takes 16 bytes."""
 
     _fields_ = (
         ("instance", c.wasmtime_instance_t),
@@ -90,7 +90,7 @@ class Instance:
     engine, module: the addresses of wasmtime objects that must outlive the instance.
     memory: the guest's linear memory.
     address: the address of that memory in this process, or None before instantiation.
-    begun: the fuel that the start function used, if the module was instantiated ahead of its call.
+    begun: the fuel that the start function used, if the module was instantiated in advance of a call.
     pages_max: the maximum number of dirty pages with which the instance can be reused.
     """
 

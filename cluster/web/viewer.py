@@ -20,7 +20,7 @@ class Viewer:
 
     revision: increases whenever there is a change to send.
     readers: the number of streams that are using this viewer.
-    arguments: the arguments for view functions and table windows.
+    arguments: the arguments for view methods and table windows.
     asks: the document's open asks to this principal, oldest first.
     """
 

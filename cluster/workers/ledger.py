@@ -18,7 +18,7 @@ class Entry:
     users: the reference count.
     deliveries: the number of results being delivered. While this number is nonzero, the worker function is not run again.
     closed: whether this process has closed the ask.
-    consumed: the answer with which it closed the ask, if any.
+    consumed: the answer with which this process closed the ask, if any.
     """
 
     ask: Ask

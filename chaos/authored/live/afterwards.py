@@ -32,7 +32,7 @@ _WHERE: Final = "after the run, while simulating the rest of `lasts` in memory"
 class Afterwards:
     """An in-memory simulation that continues a live chaos run after the run on the real cluster has ended.
 
-    It rebuilds the document from the document's history, and opens a new watch for each actor.
+    It rebuilds the document from the document's history, and opens a new watch for each actor (simulated user).
     """
 
     def __init__(self, stage: Stage, log: Log, seats: Sequence[LiveSeat]) -> None:

@@ -19,7 +19,7 @@ BEFORE: Final = 15
 class Findings:
     """The violations that a live run has found so far. Only the first violation of each check is kept.
 
-    over: set when the actors must stop, at the end of the run or at the first violation.
+    over: set when the actors (simulated users) must stop, which is at the end of the run or at the first violation.
     reached: the labels that the test has reported with `reached()`.
     """
 

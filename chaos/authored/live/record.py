@@ -62,7 +62,7 @@ class Violated(msgspec.Struct, frozen=True, kw_only=True):
     at_s: when the command that failed the check ran, if known.
     position: the document's position, such as "1.17"; empty for a check of a view.
     state: the document's state at that position, or the actor's view.
-    before: the preceding commands, one per line.
+    before: the commands that preceded the failure, one per line.
     """
 
     check: str

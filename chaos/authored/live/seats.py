@@ -54,8 +54,8 @@ class Stage:
     refusals: the document's refusal classes, by name.
     open_asks: returns the document's open asks for a principal.
     sent: all messages, in order.
-    failed: the members that were missing from a view because the author's code failed. Each is paired with an actor that
-    received such a view.
+    failed: the view members (fields or view methods) that were missing from a view because the author's code failed. Each
+    member is paired with an actor that received such a view.
     silent: the IDs of the asks that the test leaves unanswered.
     """
 
@@ -77,7 +77,7 @@ class LiveSeat:
     number: the actor's index.
     document: a handle for the document under test, opened on the actor's own client.
     web: the actor's HTTP client.
-    simulation: the in-memory simulation that continues the run after it has ended, or None until then.
+    simulation: the in-memory simulation that takes over when the run on the real cluster has ended, or None until then.
     """
 
     def __init__(self, stage: Stage, number: int, document: Document, web: Web) -> None:

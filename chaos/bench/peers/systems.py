@@ -58,7 +58,7 @@ class Way:
 class System:
     """A running system in the comparison benchmark.
 
-    kept: its durability, as the number of disks that have a write when it is acknowledged.
+    kept: its durability, as the number of disks that have stored a write by the time the write is acknowledged.
     pids: the IDs of all its processes.
     ways: its client interfaces, by name.
     """

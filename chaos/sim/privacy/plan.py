@@ -48,7 +48,7 @@ class Step:
     """One command in the script of a privacy test.
 
     slot: the parameter that takes a generated value, if any.
-    values: that value in each of the two runs that the test compares.
+    values: the generated value in each of the two runs that the test compares.
     by_viewer: whether the viewer sends the command instead of the owner.
     refused: whether the document refuses it.
     pipelined: whether it is sent in the same frame as the previous step.

@@ -44,8 +44,8 @@ class Screen:
 
     watch: the watch number, or 0 if no watch is open.
     index: the document index of the current view, or -1 before the first view.
-    asked: the newest version of the arguments that was sent.
-    shown: the version of the arguments that the view reflects.
+    asked: the version number of the latest view arguments that the client has sent.
+    shown: the version number of the view arguments that the current view reflects.
     """
 
     watch: int = 0

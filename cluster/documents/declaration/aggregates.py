@@ -165,7 +165,7 @@ measure: Final = _Measures()
 
 class Aggregate:
     """The base class of aggregates. In `class Leaderboard(Aggregate, source=Game.result)`, `source` is a `@read.export` method,
-    and the aggregate combines its results from all documents of the space.
+    and the aggregate combines that method's results from all documents of the space.
 
     A document whose export is None is skipped. `gate` controls who may query the aggregate: `gate = anyone`, or a `@read.gate`
     that takes (self, who: Principal). Every other attribute is a `measure`.

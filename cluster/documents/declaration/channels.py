@@ -58,7 +58,7 @@ class Channel:
     """A handler, together with the types of its parameters and result.
 
     gated: whether the gate is checked before the handler runs.
-    redactor: removes private record fields from the result. None if there are none.
+    redactor: removes private record fields from the result. None if the result has no such fields.
     show: converts a result to JSON form if there is no redactor.
     takes_files: whether parameters may refer to uploaded files.
     viewing: whether the handler is a read rather than a command (see `RecordType.visibility_of`).

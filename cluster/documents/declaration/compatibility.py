@@ -410,12 +410,13 @@ _ARRAYS: Final = (ListType, TupleType)
 
 
 class _Texts(NamedTuple):
-    """Message templates that explain why values of one type cannot be read as another type.
+    """Templates for error texts that explain why values of one type cannot be read as another type.
 
     The default templates are worded for comparing two versions of a document class.
 
-    field: the template for a field that the value's type has and the reader's type does not. Empty if such fields are allowed.
-    unset: the template to use instead of `field` if that field has a default. Empty if `field` also covers this case.
+    field: the template for an extra field, which is one that the value's type has and the reader's type does not. Empty if
+    extra fields are allowed.
+    unset: the template for an extra field that has a default. If it is empty, the template `field` is used for those too.
     """
 
     other: str = "the type changed from {} to {}"

@@ -433,8 +433,8 @@ class Document(metaclass=DocumentType):
     version: the version number of the state's schema, starting at 1.
     on_missing: if "create", the first read, watch or message for a key that does not exist creates the document, provided that
     the constructor and the gate allow it.
-    space: the name of the space in which this class is deployed. Other documents use it to link or send to this class. Defaults
-    to the class name in lower case.
+    space: the name of the space in which this class is deployed. Other documents use this name to link or send to documents of
+    this class. Defaults to the class name in lower case.
     page: the web page that is served at the URL of each document, such as "static/index.html". Any client can fetch this file
     and all files in `static/`, because the gate protects only the document's data.
     """
@@ -522,8 +522,8 @@ class Before(_Anything):  # type: ignore[misc]  # typed as Any, so that `replace
     """A read-only argument of an upgrade hook, which holds the fields that a document or record had before the upgrade.
 
     An old record, named tuple, immutable object or Enum member appears as an instance of the new version of its class, provided
-    that the new version still has all the old fields. In a hook that migrates records, `dataclasses.replace(before, ...)`
-    builds the new record.
+    that the new version of that class still has all the old fields. In a hook that migrates records,
+    `dataclasses.replace(before, ...)` builds the new record.
 
     When several hooks run in one command, a later hook sees the earlier hooks' changes to fields that the document still has.
     """

@@ -44,7 +44,7 @@ _UNFIT: Final = (TypeError, ValueError, InvalidName)
 class Link:
     """The declaration of a link in a class body. `read_links` replaces it with a `Linked` descriptor.
 
-    many: whether `keys` returns several keys.
+    many: whether the function `keys`, which selects the linked documents, returns several keys.
     steps: the step budget for computing the keys.
     """
 

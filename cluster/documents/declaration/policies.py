@@ -51,7 +51,7 @@ NOBODY: Final = AllOf((None,))
 
 
 class Problem(NamedTuple):
-    """A deployment diagnostic for a declaration that appears to restrict access to data but does not.
+    """A deployment finding for a declaration that appears to restrict access to data but does not.
 
     where: the class and the name of its member.
     refuses: whether the deployment is rejected. It is False if the declaration may be intentional, in which case this is only a

@@ -50,10 +50,10 @@ class Analysis:
 
     entry, wanted: the entry module, and the name of the requested document class, if any.
     origins: the author's local files, keyed by their paths in the bundle.
-    findings: the deployment errors. If there are any, only the bundle's declarations are executed, without the rejected code
-    (see outline.py).
-    trees: the syntax trees for the checks, by module name. In these trees, flows are plain functions. They are rewritten only
-    in the code that is executed.
+    findings: the deployment errors. If there are any, the code that caused them is removed, and only the bundle's remaining
+    declarations are executed (see outline.py).
+    trees: the syntax trees for the checks, by module name. In these trees, flows are plain functions. Flows are rewritten into
+    resumable functions only in `code`.
     code: the code object of each module, or the error to raise when it is executed.
     named: for each top-level name, the names that its definition uses.
     after_sends: the answer handlers that only receive results of `ctx.send`, never answers from workers.

@@ -56,7 +56,9 @@ _COMPOUND: Final = (ast.For, ast.comprehension, ast.Compare, ast.Starred, ast.Fo
 
 
 class Uses(Visitor):
-    """An AST visitor that records which attributes a bundle's code assigns, and which escape (are passed on to other code).
+    """An AST visitor that records which attributes a bundle's code assigns, and which attributes escape.
+
+    An attribute escapes if its value is passed on to other code.
 
     changed, handed_on: the names of assigned and escaping attributes. Attributes of `self` are listed under the name of their
     class, and all other attributes under the empty string.

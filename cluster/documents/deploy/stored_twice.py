@@ -32,7 +32,7 @@ _Part = Literal["whole", "item", "looped"]
 
 
 class StoredAgain(NamedTuple):
-    """A source line that stores the value of one field, or a part of it, in another field.
+    """A source line that stores the value of one field, or a part of that value, in another field.
 
     made: if the line passes the value to a callable and stores the result, the name of that callable.
     """

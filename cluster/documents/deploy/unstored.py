@@ -103,7 +103,7 @@ class _Part(NamedTuple):
     A record is new as long as it cannot have been stored in the document's state.
 
     record: the variable that refers to the entire record.
-    since: the source location from which the record is new.
+    since: the source location at which the record was created or received.
     read: whether the record was decoded from a message.
     """
 

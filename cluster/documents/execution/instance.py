@@ -124,9 +124,10 @@ class Trigger:
     consume: performs the write that completes the alarm or ask, or that adds or removes the connection.
     gated: whether the gate is checked, as for a message.
     undone_by_refusal: whether a refusal also rolls back the write of `consume`.
-    kept_on_failure: whether that write persists when the handler fails in any other way.
-    refused: why there is no answer: another document's refusal, or a worker's reason. It becomes `ctx.refused`.
-    answer_bytes_max: if nonzero, a limit on the handler's answer that replaces the one in the settings.
+    kept_on_failure: whether the write of `consume` persists when the handler fails with an error other than a refusal.
+    refused: for an ask or sent message that ended without an answer, the worker's reason or the target document's refusal. It
+    becomes `ctx.refused`.
+    answer_bytes_max: if nonzero, the size limit for the handler's result, which replaces the limit in the space's settings.
     unheard: a function that adds a report for operators to the command's outcome. It is set when no handler receives the result
     of a sent message, or when no handler can act on that result.
     postpone: called instead of `consume` if the handler failed because undelivered messages fill the outbox.

@@ -72,9 +72,9 @@ class Flow(Record):
     how: how it awaits its operations: "one", "list", "tuple" or "first" (see Group).
     waits: the ids of the operations that it awaits.
     results: the results received so far, in the order of `waits`.
-    came: if the code after the await (a segment) has failed, its input, which is retained for a retry. The input is four
-    strings: the id, handler, payload and refusal. If the flow awaits a `ctx.all`, four more strings follow for each further
-    result that could not be processed.
+    came: the input that is retained for a retry if the code after the await (a segment) has failed. The input is four strings:
+    the id of the completed operation, the handler, the payload and the refusal. If the flow awaits a `ctx.all`, four more
+    strings follow for each further result that could not be processed.
     failures: how many times that segment has failed.
     error: the id of the latest failure.
     """
@@ -109,7 +109,7 @@ class StepDeclaration:
     line: its line in the source file.
     text: the source of the awaited expression.
     named: whether the author named it explicitly.
-    kept: the variables that are live after it.
+    kept: the variables that are live after the await.
     """
 
     number: int

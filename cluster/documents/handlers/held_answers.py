@@ -35,7 +35,8 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 class HeldAnswer(Record):
     """An answer to an ask that the document has acknowledged, but that the awaiting flow has not received yet.
 
-    It is stored so that the document can ask its sender to undo it if the flow stops waiting.
+    The answer is stored in case the flow stops waiting for it. The document then asks the principal that answered to undo the
+    work.
 
     by: the principal that answered.
     request, value: the request and the answer, as canonical JSON.
@@ -54,8 +55,8 @@ def answer_fields() -> dict[str, FieldSpec]:
 class HeldAnswers:
     """The answers that one document has acknowledged but not yet passed to its flows.
 
-    Tracking them costs no steps, so a handler that fits its budget in bundle format 3, which does not track them, also fits its
-    budget in format 4.
+    Bundle format 4 tracks these answers, and format 3 does not. The tracking costs no steps, so that a handler that fits its
+    step budget in format 3 also fits it in format 4.
     """
 
     __slots__ = ("_arrived", "_document", "_pending")

@@ -27,8 +27,9 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 class FlowBlocked(Refused):
     """A part of a flow has failed, and must succeed first.
 
-    If the code after an await fails, the flow retries it. Until the retry succeeds, this refusal is returned for any command
-    that would cancel the flow, or would let another branch of a `ctx.first` win against it.
+    If the code after an await fails, the flow retries that code. Until the retry succeeds, two kinds of command get this
+    refusal: those that would cancel the flow, and those that would let another branch of a `ctx.first` win against the failed
+    branch.
     """
 
 

@@ -323,7 +323,7 @@ class Restoring:
     """A deserializer for the flow variables that `Packing` has serialized.
 
     classes: the user-defined classes, by name.
-    returned: the current values of the objects that each child flow borrowed.
+    returned: for each child flow, the current values of the mutable objects that this flow lent to the child.
     """
 
     def __init__(self, document: Document, classes: Mapping[str, type], returned: Mapping[str, Sequence[Any]]) -> None:

@@ -41,8 +41,8 @@ KEYS_STEPS_MAX: Final = 10_000
 class Received(Record):
     """The latest value received from one linked document.
 
-    value: the value as canonical JSON, or empty if the source exported nothing.
-    epoch, index: the source's position.
+    value: the value as canonical JSON, or empty if the linked document exported nothing.
+    epoch, index: the linked document's position.
     at: the index of the command that stored the value.
     """
 
@@ -57,7 +57,7 @@ class Update(Struct, frozen=True):
 
     link: the name of the source.
     epoch, index: the source's position.
-    hops: the length of the chain of updates that caused this one.
+    hops: the length of the chain of link updates that caused this update.
     present: whether the source exports a value.
     """
 

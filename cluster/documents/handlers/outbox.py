@@ -43,7 +43,7 @@ class Sent(Record):
     channel: the target's handler, or empty if the message was withdrawn.
     payload: the arguments, as canonical JSON.
     then: the handler that receives the result, or empty.
-    epoch, index, number: the position of the sending command, and the sequence number within it.
+    epoch, index, number: the position of the sending command, and the message's sequence number within that command.
     until: when the message is withdrawn automatically, in Unix milliseconds, or 0 for never.
     creates: whether to create the target if it never existed.
     hops: the length of the chain of link updates that caused the sending command (see `runtime.Exports.hops`).
@@ -83,7 +83,8 @@ class Delivery(Struct, frozen=True):
 class Conclusion(Struct, frozen=True):
     """The payload of the command that reports the result of an outbox message to its sender.
 
-    code: the outcome code of the target's handler, or a negative number if it did not run (`cluster.shard.proposals.delivery`).
+    code: the outcome code of the target's handler, or a negative number if the handler did not run
+    (`cluster.shard.proposals.delivery`).
     answer: the result or the reason for the failure, as JSON.
     """
 

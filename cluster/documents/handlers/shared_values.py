@@ -33,11 +33,12 @@ class Sharing:
     """The record of which mutable objects one running flow shares with other flows. Objects are keyed by their `id()`.
 
     kept: the mutable objects in its variables, once it has suspended.
-    lent: the objects that the flow owns until it finishes, and must then return to its parent, in order.
+    lent: the objects that the parent flow has lent to this flow, in order. This flow owns them until it finishes, and then
+    returns them.
     copied: the objects of which other flows have their own copies, so that this flow must not modify them.
-    borrowed: the lent objects, and those that its children have just returned.
+    borrowed: the objects in `lent`, and the objects that this flow's children have just returned.
     below: the child flows that it has just started and awaits, by flow id.
-    stale: whether `lent` or `copied` has grown since its variables were stored.
+    stale: whether `lent` or `copied` has grown since the flow's variables were stored.
     """
 
     __slots__ = ("_before", "_places", "_stored", "below", "borrowed", "copied", "kept", "lent", "stale")

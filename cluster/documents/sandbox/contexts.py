@@ -12,7 +12,7 @@ from cluster.documents.sandbox.messages import charge_caught
 
 
 class Managed:
-    """A wrapper around an author's context manager that keeps it from suppressing budget exhaustion or process faults."""
+    """A wrapper that keeps an author's context manager from suppressing budget exhaustion or process faults."""
 
     __slots__ = ("_value",)
 

@@ -87,8 +87,8 @@ def sliceable(value: T) -> T:
 class _Spliced:
     """A proxy for the target list of a slice assignment, which meters the assignment.
 
-    The cost of copying the list is already charged. If the assigned value has a known length, the proxy therefore charges only
-    for the items by which the value is longer than the list.
+    The steps for copying as many items as the list holds are already charged. If the assigned value has a known length, the
+    proxy therefore charges only for `len(value) - len(list)` further items, if that number is positive.
     """
 
     __slots__ = ("_items",)

@@ -95,8 +95,9 @@ else:
 class CachedProperty:
     """A `functools.cached_property` whose cache lasts only until the end of the command.
 
-    Reading the property therefore costs the same steps on every replica, regardless of what ran there before. This matters for
-    objects that outlive a command, such as records and Enum members. Identical immutable values share one cache entry.
+    Reading the property therefore costs the same steps on every replica, regardless of which commands and reads the replica ran
+    before. This matters for objects that outlive a command, such as records and Enum members. Identical immutable values share
+    one cache entry.
     """
 
     __slots__ = ("_moot_function", "_moot_name")

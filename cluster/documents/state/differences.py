@@ -133,7 +133,7 @@ class ObjectChange:
     inner: returns the patch of a member that existed before.
     before, after: the trailing members that may have moved, in their old and new order, respectively. All members ahead of them
     are known to have kept their positions.
-    left: other members that existed before, and are now either removed or in `after`.
+    left: the old members that are not in `before`, but have been removed or have moved into `after`.
     """
 
     keys: Collection[Any]

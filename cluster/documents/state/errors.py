@@ -33,7 +33,7 @@ class Refused(Exception):
     """A refusal that the document's author declares by subclassing: rolled back, answered, raised again at the client.
 
     The base class of refusals. When a handler raises a refusal, the command is rolled back, and the client that sent the
-    command raises the same refusal. The arguments of the refusal's constructor are available there as attributes.
+    command raises the same refusal. The client can read the arguments of the refusal's constructor as attributes.
 
     `str(error)` is the message that was passed to the constructor. Without a message, it is the first line of the subclass's
     docstring, followed by the values of the refusal's fields.
@@ -87,8 +87,8 @@ class StaleEdit(Refused):
     The refusal that a `Text` raises if it no longer retains all the splices made since an edit's `base`. The client then
     rebases the edit on the current text and sends it again.
 
-    text: the current text. To avoid disclosing hidden text, it is empty if the document class has any `Text` that some viewers
-    may not see, or if the command was not subject to the gate.
+    text: the current text. To avoid disclosing hidden text, it is empty in two cases: the document class has a `Text` that is
+    hidden from some viewers, or the command was not subject to the gate.
     index: the index of the document's current position, to use as the new `base`.
     """
 

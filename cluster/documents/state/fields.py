@@ -31,8 +31,9 @@ ABSENT = _Absent()
 
 @dataclass(slots=True, frozen=True)
 class Window:
-    """The rows of a table that a viewer is shown: of the rows that the viewer may see, the newest `latest`.
+    """The subset of a table's rows that a view includes.
 
+    latest: the number of rows. The view includes the newest of the rows that the viewer may see.
     at_most: the largest number of rows that a viewer may request instead of `latest`.
     """
 

@@ -39,7 +39,7 @@ _recorded = itemgetter(0, 1, 3)
 
 
 class Operation(enum.IntEnum):
-    """The kinds of write. The numbers are hashed into the digest chain and must not change."""
+    """The kinds of write. The numbers are included in the document's hash chain and must not change."""
 
     ADD = 0
     REPLACE = 1
@@ -78,7 +78,7 @@ class Lifetime:
 
 
 class Shared:
-    """The extra locations of an aliased value: one that was stored while it was already stored elsewhere (see places.py).
+    """The extra locations of a value that is stored at more than one location in the state (see places.py).
 
     places: the other locations, each a (container, slot) pair.
     traceback: the line of the author's code that stored the value.
@@ -121,14 +121,14 @@ class Journal:
 
     read_only: while set, every write raises WriteInReadHandler.
     splices_retained_max: how many splices each Text retains for rebasing concurrent edits (a space setting).
-    charge: called before work that is proportional to a container's size, with the amount. May raise.
+    charge: called with the amount of work before any operation whose cost is proportional to a container's size. May raise.
     reads: if not None, collects the names of the fields that are read.
     index: the document index of the running command.
     size: the approximate size of the state in bytes, updated on every write.
     shared: the values that may currently have more than one location, by id.
     saved: the ids of values that `undo` restores whole, so that further writes to them need no undo entry.
-    unlogged: writes that are excluded from the digest chain, each with the length of `log` at the time. They are recorded
-    because their old values are needed to compute the patches for viewers.
+    unlogged: writes that are excluded from the document's hash chain, each with the length that `log` had when the write was
+    made. They are recorded because their old values are needed to compute the patches for viewers.
     author: returns the line of the author's code that is running.
     """
 

@@ -266,7 +266,8 @@ def new_record(cls: type[Record]) -> Record:
 class _Part:
     """A descriptor for a record field that holds a mutable value (a `Node`).
 
-    Reading the field gives that value the record's `Lifetime`, so both become stale when the command ends.
+    Reading the field gives that value the record's validity token (`Lifetime`), so that references to the value and to the
+    record both become stale when the command ends.
     """
 
     __slots__ = ("_name",)
@@ -298,7 +299,7 @@ class RecordType(MembersType):
     finishes: whether the author defined `__post_init__`.
     masked: the fields that a property or a method overrides, each with the overriding class.
     narrowed: for bundle formats 1 to 3, the fields whose visibility to viewers is stricter than `options` declares. The
-    outcomes of commands still follow `options`, because they must not change when they are replayed.
+    outcomes of commands still follow `options`, because an outcome must not change when its command is replayed.
     to_convert: the fields whose stored (plain) form differs from their Python value.
     to_show: the fields whose JSON form differs from their plain form.
     sized: the variable-size fields.

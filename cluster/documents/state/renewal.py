@@ -30,7 +30,7 @@ from cluster.documents.state.types import MembersType, OptionalType, StateType
 
 
 class _RenewedEnum(EnumType):
-    """The state type of an old Enum whose values are loaded as members of the new Enum with the same name.
+    """The state type with which an upgrade loads the values of an old Enum as members of the new version of that Enum.
 
     Members are matched by name, and renamed members by value. Removed members remain members of the old Enum.
     """
@@ -62,7 +62,7 @@ class _RenewedEnum(EnumType):
 class _RenewedSet(OrderedSetType):
     """The state type with which an upgrade loads an old set whose distinct values may be equal in the new code.
 
-    This happens when Enum members become aliases. Of several equal values, the set keeps the first.
+    This happens when two members of an Enum become aliases of each other. Of several equal values, the set keeps the first.
     """
 
     __slots__ = ()

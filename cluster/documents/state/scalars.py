@@ -47,7 +47,8 @@ _WITH_ZEROS = re.compile(r"-?([0-9]{34}0|0\.0{31,33}[1-9][0-9]{0,33})\Z", re.ASC
 class IntType(KeyType):
     """The state type of 64-bit signed integers.
 
-    The JSON form is a number up to a magnitude of 2**53 - 1, and a string of decimal digits beyond that. Both are accepted.
+    The JSON form is a number up to a magnitude of 2**53 - 1, and a string of decimal digits beyond that. Input may use either
+    form.
     """
 
     __slots__ = ()

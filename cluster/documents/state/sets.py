@@ -204,7 +204,8 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
 class OrderedSetType(StateType):
     """The state type of `OrderedSet[T]`, where T is immutable. Its JSON form is an array in insertion order.
 
-    Of equal values such as 1.0 and 1.00, the set keeps the first. Bundle format 1 does not support sets of such types.
+    Some types have values that are equal but distinguishable, such as the decimals 1.0 and 1.00. Of such values, the set keeps
+    the first. Bundle format 1 does not support sets of these types.
     """
 
     __slots__ = ("item",)

@@ -501,7 +501,7 @@ class Table(Keyed, Generic[R]):
 class _Lacking:
     """A descriptor that raises AttributeError with a hint when an author accesses a Table method listed in `INSTEAD`.
 
-    A `__getattr__` would slow down every attribute access on a table.
+    Raising the error from a `__getattr__` instead would slow down every attribute access on a table.
     """
 
     __slots__ = ("_name",)

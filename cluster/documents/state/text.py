@@ -49,8 +49,8 @@ class Text(Node):
     """A string that several users can edit concurrently. It supports `str(text)`, `+=`, and comparison with str and Text.
 
     An edit consists of *splices*, each of which deletes and inserts characters at one offset. The edit's `base` is the index of
-    the document position at which the user saw the text. The Text retains its recent splices, and uses them to adjust the
-    edit's offsets for the changes made since `base`.
+    the document position at which the user saw the text. The Text retains its recent splices, and uses those splices to adjust
+    the edit's offsets for the changes made since `base`.
     """
 
     __slots__ = ("_chunks", "_cursor", "_cursor_start", "_floor", "_joined", "_length", "_retained")
@@ -370,7 +370,8 @@ def _split(text: str) -> list[str]:
 class TextType(StateType):
     """The state type of `Text`.
 
-    The JSON form is a string; the stored (plain) form is [text, floor, [index, at, deleted, inserted]...].
+    The JSON form is a string; the stored (plain) form is [text, floor, [index, at, deleted, inserted]...]. `floor` is the
+    earliest document index that an edit can use as its base, and each inner list is a retained splice.
     """
 
     __slots__ = ()

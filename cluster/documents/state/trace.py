@@ -56,7 +56,8 @@ class Trace:
     old: a snapshot of the value from just before it was first replaced or removed; later writes do not change it. It is _KEPT
     if the value was not replaced, and _ABSENT if the value did not exist originally.
     parts: the traces of members by name, or of elements by original position.
-    removed: the sequence numbers of the original keys that were removed, even if they were added again.
+    removed: the original keys that were removed, including those that were added again. Each maps to its sequence number in the
+    insertion order.
     pieces: the piece table of an array or a text whose elements have moved.
     splices: the splices of a text, each with the number of its command.
     """

@@ -40,8 +40,9 @@ class AnswerRedactor:
 
     hides_text: whether the class has a `Text` that some viewer may not see.
     tallies: the tallies with `add=` that some viewer may not see.
-    records: the hidden fields of each record type, keyed by the set of all its field names. It is used only for bundle format
-    1. In later formats it is empty, because these fields are removed from a refusal before the refusal is stored.
+    records: maps the set of all field names of a record type to the hidden ones. Bundle format 1 uses this mapping to remove
+    hidden fields from the records in a stored refusal. In later formats the mapping is empty, because hidden fields are removed
+    before a refusal is stored.
     """
 
     hides_text: bool = False

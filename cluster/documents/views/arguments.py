@@ -24,7 +24,7 @@ _DEPTH_MAX: Final = 16
 
 
 class Arguments:
-    """A viewer's validated arguments for view functions and table windows.
+    """A viewer's validated arguments for view methods and table windows.
 
     canonical: the canonical JSON encoding, or b"" if there are none.
     given: the decoded arguments, by view or table name.

@@ -20,7 +20,7 @@ _NOTHING: Final[Reads] = frozenset()
 
 
 class ViewSource:
-    """The `Source` that computes a member of a document's view by calling a `@read.view` function."""
+    """The `Source` that computes a member of a document's view by calling a view method."""
 
     __slots__ = ("name", "per_viewer", "policies", "redactor", "view")
 
@@ -58,7 +58,7 @@ class ViewSource:
 
 
 class ViewPart:
-    """The cached result of a view function, with the fields that it read. Viewers can share it."""
+    """The cached result of a view method, with the fields that the method read. Viewers can share the result."""
 
     __slots__ = ("_arguments", "_from", "_patch", "_reads", "_source", "_value", "failed")
 

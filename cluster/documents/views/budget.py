@@ -19,7 +19,7 @@ FIELD_STEPS_PER_ROW: Final = 100
 
 
 class FieldBudget(Series):
-    """The step budget shared by all policy runs in one viewer's pass over a field.
+    """The step budget shared by all policy evaluations that determine what one viewer sees of one field.
 
     read: identifies the field and the viewer.
     runs: the number of policy runs so far.

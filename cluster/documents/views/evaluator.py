@@ -76,7 +76,7 @@ class ReadTrackingRoot:
 
 
 class Evaluator:
-    """The read path of one document: runs its gate, policies and view functions, and caches their results.
+    """The read path of one document: runs its gate, policies and view methods, and caches their results.
 
     document: the object that document code sees as `self`.
     computed: whether the view has members other than public fields.

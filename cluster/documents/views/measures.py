@@ -210,8 +210,8 @@ class Group(Measure):
 class Top(Measure):
     """A top-N measure: the documents with the highest or lowest values of a field.
 
-    To bound memory, it retains only the documents that rank at or above `_floor`. It must be rebuilt when too few of them
-    remain.
+    To bound memory, it retains only the documents that rank at or above a threshold, `_floor`. It must be rebuilt when changes
+    leave fewer than N documents at or above that threshold.
     show: removes the hidden fields from an exported value.
     """
 

@@ -44,7 +44,7 @@ class SeenRows:
     rows: the visible rows, in table order if the table has a window.
     asked: the document fields that the row policy has read in addition to the row itself.
     counted: the size that this object currently contributes to the total size of the `Viewers` cache.
-    was_costly: whether running the policy over the table has ever taken more than one slice of work.
+    was_costly: whether running the policy over the table has ever taken more than one time slice (`SLICE_STEPS` steps).
     """
 
     __slots__ = (
@@ -193,7 +193,7 @@ class SeenRows:
 
 
 class Viewers:
-    """One document's cache of the table rows that each viewer may see, with the recent changes needed to update it.
+    """One document's cache of the table rows that each viewer may see, with the recent changes needed to update those rows.
 
     It is created lazily, because most documents never need it.
     """

@@ -119,7 +119,8 @@ class TablePart:
     present: whether the table is visible at all.
     asked: the document fields that the row policy has read in addition to the row itself.
     seen: the rows that the viewer may see, or None without a row policy.
-    shown: the shown rows, in order. The values are their JSON forms if rows are redacted, otherwise None.
+    shown: the names of the rows in the view, in order. If the rows have hidden fields, each name maps to the row's redacted
+    JSON form, and otherwise to None.
     """
 
     __slots__ = ("_arguments", "_counts", "_order", "_source", "_wanted", "asked", "present", "seen", "shown")

@@ -32,8 +32,8 @@ class WantedRows:
 
     count: the maximum number of rows.
     forward: whether to count from older to newer rows.
-    beside: the names of rows at which the range may start; the first one that the viewer can see is used. None if only the
-    newest rows are requested, which needs no search.
+    beside: the names of candidate rows for the start of the range. The first candidate that the viewer can see is used. None if
+    the viewer requests only the newest rows, in which case no starting row has to be found.
     """
 
     count: int

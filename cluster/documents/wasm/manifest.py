@@ -101,7 +101,7 @@ class Answer(Handler, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class View(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A manifest entry for a computed view.
+    """A manifest entry for a view method.
 
     who: whether the result depends on the viewer.
     """
@@ -122,7 +122,7 @@ class Export(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Link(Struct, frozen=True, forbid_unknown_fields=True):
-    """A manifest entry for a subscription to the export of other documents. The program computes their keys.
+    """A manifest entry for a subscription to the export of other documents. The program computes the keys of those documents.
 
     space: the space of the linked documents, or empty if they have the same class as the linking document.
     value: the type of the export, if it belongs to another class.
@@ -172,7 +172,10 @@ class Upgrade(Handler, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Measure(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag=str.lower):
-    """A manifest entry for one statistic of an aggregate. Each subclass has the parameters of its function in `measure`."""
+    """A manifest entry for one statistic of an aggregate.
+
+    Each subclass corresponds to one function of the Python API, such as `measure.sum`, and has that function's parameters.
+    """
 
 
 class Count(Measure, frozen=True):
