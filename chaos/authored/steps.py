@@ -94,8 +94,8 @@ def source_of(seed: int, step: Step, purpose: str) -> random.Random:
 class Task:
     """A scheduled action (`Step`) that an actor is performing in a chaos test.
 
-    It is a coroutine that runs the test's `@rule` methods in random order until one of them applies. The coroutine suspends
-    whenever a method sends a message.
+    It is a coroutine that runs the test's `@rule` methods in random order until one of them sends a message that is not
+    refused. The coroutine suspends whenever a method sends a message.
 
     source: the step's random number generator.
     ended: called when the step finishes.
