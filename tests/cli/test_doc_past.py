@@ -162,7 +162,7 @@ def test_an_impossible_repair_is_refused_before_the_cluster_is_asked(home: Path)
         ('[{"op": "replace", "path": "/turn", "value": "x"}]', "why", (), "operation 0"),
         ('[{"op": "replace", "path": "/nothing", "value": 1}]', "why", (), "has no field"),
         (fits, "", (), "requires a reason"),
-        (fits, "why", ("--expect-position", "1.1"), "is at 1.5"),
+        (fits, "why", ("--expect-position", "1.1"), "position 1.5"),
         (fits, "why", ("--expect-position", "here"), "is not a position"),
         ("[", "why", (), "not a JSON array"),
         ("nowhere.json", "why", (), "cannot read"),
