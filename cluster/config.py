@@ -200,7 +200,7 @@ class Setting:
     """The description of a setting, used by `moot config show`, CLI help and docs/settings.md.
 
     legal: the allowed values.
-    why: what the setting does and when to change it.
+    why: what the setting does and when to change it, in complete sentences.
     change: when a new value takes effect: RESTART, NEW_NODE or NEW_CLUSTER.
     """
 
@@ -225,435 +225,467 @@ class NodeConfig:
     """
 
     node_id: str = _setting(
-        _NODE, "the node's unique name (required); the name of a removed node can never be reused", change=NEW_NODE
+        _NODE,
+        "The node's unique name. Required. After a node is removed from the cluster, no other node can use its name.",
+        change=NEW_NODE,
     )
-    data_dir: str = _setting(_PATH, "the directory for all of the node's data (required); use a disk with low fsync latency")
+    data_dir: str = _setting(_PATH, "The directory for all of the node's data. Required. Use a disk with low fsync latency.")
     host: str = _setting(
         _ADDRESS,
-        "the address on which the node listens for peers; the default accepts only local peers, because a plain cluster does "
-        "not authenticate them; set it to a network address to accept peers on other machines",
+        "The address on which the node listens for peers (the other nodes). The default accepts only peers on the same "
+        "machine, because a plain cluster does not authenticate peers. To accept peers on other machines, set a network "
+        "address.",
         default="127.0.0.1",
     )
     client_host: str = _setting(
         _ADDRESS,
-        "the address on which the node listens for clients, if they use a different network than peers; if unset, the node "
-        "uses `host`, except that a node of a plain cluster stays on loopback; a plain cluster always rejects clients on "
-        "other machines",
+        "The address on which the node listens for clients. Set it if clients use a different network than peers do. If it is "
+        "not set, a node of a secure cluster uses `host`, and a node of a plain cluster uses loopback. A plain cluster "
+        "rejects clients on other machines, whatever the value.",
         default="127.0.0.1",
     )
     client_port: int = _setting(
         _PORT,
-        "the port for client traffic (gRPC and HTTP requests to documents); each node on a machine needs its own",
+        "The port on which the node serves clients, over both gRPC and HTTP. Nodes on the same machine need different ports.",
         default=7400,
     )
     grpc_server: str = _setting(
         Choice(("http2", "grpcio")),
-        "has no effect, because a single server handles both gRPC and HTTP",
+        "This setting has no effect, because a single server handles both gRPC and HTTP.",
         default="http2",
         kw_only=True,
     )
     peer_port: int = _setting(
-        _PORT, "the TCP port for replication between nodes; each node on a machine needs its own", default=PEER_PORT_DEFAULT
+        _PORT,
+        "The TCP port for replication between nodes. Nodes on the same machine need different ports.",
+        default=PEER_PORT_DEFAULT,
     )
-    gossip_port: int = _setting(_PORT, "the UDP and TCP port for gossip; each node on a machine needs its own", default=7402)
+    gossip_port: int = _setting(
+        _PORT,
+        "The UDP and TCP port for gossip, which nodes use to detect failures. Nodes on the same machine need different ports.",
+        default=7402,
+    )
     http_port: int = _setting(
         Range(0, 65535),
-        "an additional loopback-only port without TLS for HTTP requests to documents, intended for a local reverse proxy; 0 "
-        "disables it",
+        "An additional port for HTTP requests to documents, intended for a reverse proxy on the same machine. The port is "
+        "open only on loopback and does not use TLS. 0 disables the port.",
         default=0,
     )
     metrics_port: int = _setting(
         Range(0, 65535),
-        "a loopback-only port that serves metrics without authentication, intended for a local Prometheus; 0 disables it",
+        "A port that serves metrics, intended for a Prometheus server on the same machine. The port is open only on loopback "
+        "and requires no authentication. 0 disables the port.",
         default=0,
     )
     traces: str = _setting(
         Text("http(s)://host:port, with or without a path; empty for none", lambda text: not text or _is_http_url(text)),
-        "the OTLP/HTTP endpoint to which the node exports traces, such as Jaeger or Tempo on port 4318; set "
-        "OTEL_EXPORTER_OTLP_HEADERS for any headers that the collector requires, such as a token",
+        "The OTLP/HTTP endpoint of the collector to which the node exports traces, such as Jaeger or Tempo on port 4318. If "
+        "the collector requires headers, such as a token, put them in the environment variable OTEL_EXPORTER_OTLP_HEADERS.",
         default="",
         kw_only=True,
     )
     traces_permille: int = _setting(
         Range(0, 1000),
-        "how many of every thousand calls are traced, among the calls that carry no trace context",
+        "The sampling rate for client calls that arrive without a trace context. The node traces this many of every thousand "
+        "such calls.",
         default=10,
         kw_only=True,
     )
     traces_slow_ms: int = _setting(
         Range(0, 3_600_000),
-        "the latency above which a call is always traced; 0 disables this threshold; calls that fail because of a fault are "
-        "also always traced",
+        "The latency above which the node traces a write or read even if it was not sampled. 0 disables this threshold. "
+        "Whatever the value, the node traces every call that fails because of a fault, such as a bug in a handler.",
         unit="ms",
         default=1_000,
         kw_only=True,
     )
     traces_keys: str = _setting(
         Choice(("off", "on")),
-        "whether exported traces include document keys, which may contain personal data",
+        "Whether exported traces include the keys of documents. Keys may contain personal data.",
         default="off",
         kw_only=True,
     )
     initial_nodes: tuple[InitialNode, ...] = _setting(
         None,
-        "the nodes that bootstrap a new cluster together; give each of them the same list; after the first start, the list "
-        "is used only to find nodes whose address has changed",
+        "The nodes that bootstrap a new cluster together. Give the same list to each of these nodes. After its first start, a "
+        "node uses the list only to find peers whose addresses have changed.",
         change=NEW_NODE,
         default=(),
     )
     join: tuple[str, ...] = _setting(
         None,
-        "the peer addresses of one or more nodes of the cluster to join; once the node has joined, these addresses are used "
-        "only to find nodes whose address has changed",
+        "The peer addresses of one or more nodes of the running cluster that this node should join. After it has joined, the "
+        "node uses these addresses only to find peers whose addresses have changed.",
         change=NEW_NODE,
         default=(),
     )
     init: str = _setting(
         Choice(("off", "on", "secure")),
-        "`on` bootstraps a new single-node cluster if data_dir is empty; that cluster is secure if the node is reachable from "
-        "other machines; `secure` makes it secure even on loopback",
+        "Whether the node bootstraps a new single-node cluster if `data_dir` is empty. With `secure`, the new cluster is "
+        "always secure. With `on`, it is secure if other machines can reach the node and `insecure` is `off`, or if "
+        "`secrets_file` is set. Otherwise it is a plain cluster.",
         change=NEW_CLUSTER,
         default="off",
     )
     shard_count: int = _setting(
         Range(1, SHARDS_MAX),
-        "the initial number of shards; use one per node in a small cluster, because with fewer shards each log entry "
-        "batches more commands; large or busy shards are split automatically later",
+        "The number of shards with which a new cluster starts. In a small cluster, use one shard per node. More shards than "
+        "that are less efficient, because each shard then batches fewer commands into each log entry. The cluster later "
+        "splits large or busy shards automatically.",
         change=NEW_CLUSTER,
         default=SHARDS_DEFAULT,
     )
     replication_factor: int = _setting(
         Choice((1, 3, 5, 7)),
-        "the number of replicas of each shard; 3 tolerates one node failure, and 5 tolerates two",
+        "The number of replicas of each shard. A shard with 3 replicas tolerates the failure of one node, and a shard with 5 "
+        "tolerates the failure of two.",
         change=NEW_CLUSTER,
         default=REPLICATION_FACTOR_DEFAULT,
     )
     labels: Mapping[str, str] = _setting(
         None,
-        "the node's failure domains (host and zone); set them if several nodes can fail together, so that the replicas of a "
-        "shard are spread across hosts and zones",
+        "The node's failure domains: its host and its zone. Set the labels if several nodes can fail together. The cluster "
+        "then spreads the replicas of each shard across hosts and zones.",
         default_factory=dict,
     )
     heartbeat_interval_ms: int = _setting(
         Range(10, 10_000),
-        "the interval between Raft heartbeats; it must be at most a third of the election timeout, and preferably a sixth, "
-        "to tolerate lost heartbeats; increase both this interval and the election timeout to reduce traffic",
+        "The interval between Raft heartbeats. It must be at most a third of `election_timeout_ms`. Prefer a sixth, so that a "
+        "few lost heartbeats do not cause an election. To reduce heartbeat traffic, increase both settings.",
         unit="ms",
         default=150,
     )
     election_timeout_ms: int = _setting(
         Range(100, 60_000),
-        "how long a follower waits without contact from the leader before it starts an election; increase it if slow disks or "
-        "busy machines cause spurious elections, and decrease it for faster failover",
+        "How long a follower waits without contact from the leader before the follower starts an election. Increase the "
+        "timeout if slow disks or busy machines cause spurious elections. Decrease it for faster failover.",
         unit="ms",
         default=1000,
     )
     lease_reads: str = _setting(
         Choice(("off", "on")),
-        "`on` lets a leader serve reads under a lease, without contacting other nodes, which is safe only if clock drift "
-        "stays within lease_drift_ms; to change it from `on` to `off`, stop the node and wait for one election timeout "
-        "before you start it again",
+        "Whether a leader serves linearizable reads under a lease, without contacting other nodes. If the nodes' clocks drift "
+        "apart by more than `lease_drift_ms`, such a read can be stale. To change the setting from `on` to `off`, stop the "
+        "node and wait for one election timeout before you start it again. The wait lets any lease that the node has granted "
+        "expire.",
         default="off",
     )
     lease_drift_ms: int = _setting(
         Range(0, 60_000),
-        "the maximum drift between two nodes' clocks during one election timeout, used only with lease_reads; increase it if "
-        "machines can be paused or their clocks can jump",
+        "The most by which the clocks of two nodes are assumed to drift apart during one election timeout. It applies only if "
+        "`lease_reads` is `on`. Increase it if machines can be paused or their clocks can jump.",
         unit="ms",
         default=100,
     )
     fsync_mode: str = _setting(
         Choice(FSYNC_MODES),
-        "where fsync runs: `inline` on the main thread, which is best for fast disks, or `thread` on a dedicated thread; "
-        "`auto` chooses by measured disk latency; set a fixed mode for comparable benchmarks",
+        "The thread on which the node calls fsync. `inline` uses the main thread, which is best for fast disks. `thread` uses "
+        "a dedicated thread. `auto` chooses between the two by measuring the disk's latency. For benchmarks, set `inline` or "
+        "`thread`, so that runs are comparable.",
         default="auto",
     )
     disk_free_bytes_min: int = _setting(
         Range(0, 1 << 44),
-        "the free disk space below which the node rejects writes and serves only reads; increase it for large shards, because "
-        "compactions and snapshots need temporary space",
+        "The amount of free disk space below which the node rejects writes and serves only reads. Increase it if shards are "
+        "large, because RocksDB compactions and Raft snapshots need temporary disk space.",
         unit="bytes",
         default=512 << 20,
     )
     cache_bytes_max: int = _setting(
         Range(8 << 20, 1 << 44),
-        "the size of the in-memory document cache; increase it on a large machine to reduce disk reads",
+        "The maximum size of the node's in-memory cache of documents. On a machine with spare memory, increase it to reduce "
+        "disk reads.",
         unit="bytes",
         default=256 << 20,
     )
     checkpoints: str = _setting(
         Choice(("on", "off")),
-        "`off` disables document checkpoints, so that a restart replays the whole log; use it only to benchmark replay",
+        "Whether the node writes checkpoints of documents. Without checkpoints, the node replays its whole Raft log at every "
+        "restart. Use `off` only to benchmark that replay.",
         default="on",
     )
     apply_slice_ms: int = _setting(
         Range(1, 1000),
-        "how long the node applies committed commands without a break before it pauses to send responses; decrease it for "
-        "lower latency, and increase it for higher throughput",
+        "The longest time for which the node applies committed commands before it pauses to send responses. Decrease it for "
+        "lower latency, or increase it for higher throughput.",
         unit="ms",
         default=5,
     )
     snapshot_bytes_per_second: int = _setting(
         Range(64 << 10, 1 << 40),
-        "the rate limit for snapshot transfers; increase it on fast networks to build new replicas sooner, and decrease it to "
-        "leave more bandwidth for clients; at the default, a gigabyte takes 15 seconds",
+        "The rate limit for the transfer of Raft snapshots. At the default rate, a gigabyte takes 15 seconds. On a fast "
+        "network, increase the limit to build new replicas sooner. Decrease it to leave more bandwidth for clients.",
         unit="bytes",
         default=64 << 20,
     )
     placement: str = _setting(
         Choice(("on", "off")),
-        "`on` automatically replaces the replicas of dead nodes and rebalances leaders and replicas; use `off` for manual "
-        "placement; use the same value on all nodes",
+        "Whether the cluster places replicas automatically. With `on`, it replaces the replicas of dead nodes, and rebalances "
+        "leaders and replicas across nodes. With `off`, an operator must move them. Use the same value on all nodes.",
         default="on",
     )
     placement_dead_after_ms: int = _setting(
         Range(1_000, 86_400_000),
-        "how long a node must be down before its replicas are rebuilt elsewhere; set it longer than your machines take to "
-        "reboot, because a rebuild copies all of the node's data",
+        "How long a node must be down before the cluster rebuilds that node's replicas on other nodes. A rebuild copies all "
+        "of the data that the node held, so choose a time longer than your machines take to reboot.",
         unit="ms",
         default=300_000,
     )
     placement_warm_up_ms: int = _setting(
         Range(0, 3_600_000),
-        "how long a new leader of the system shard waits for status reports from the other shards before it moves replicas; "
-        "the wait ends early once 90% of the shards have reported; increase it if nodes start slowly",
+        "How long a newly elected leader of the system shard waits for status reports from the other shards before it moves "
+        "any replica. The wait ends early when 90% of the shards have reported. Increase the time if nodes start slowly.",
         unit="ms",
         default=60_000,
     )
     placement_balance_after_ms: int = _setting(
         Range(0, 86_400_000),
-        "how long the set of nodes must be stable before replicas are rebalanced; increase it if nodes join and leave "
-        "frequently",
+        "How long the set of nodes must stay unchanged before the cluster rebalances replicas. Increase the time if nodes "
+        "join and leave frequently.",
         unit="ms",
         default=30_000,
     )
     placement_moves_max: int = _setting(
         Range(1, 64),
-        "the maximum number of replicas that a node receives, or sends, concurrently; a higher value does not speed up "
-        "moves, because concurrent moves share the bandwidth of snapshot_bytes_per_second",
+        "The maximum number of replicas that a node receives at the same time, and also the maximum number that it sends. A "
+        "higher value does not speed up rebalancing, because concurrent transfers share the bandwidth that "
+        "`snapshot_bytes_per_second` allows.",
         default=2,
     )
     placement_split_bytes: int = _setting(
         Range(1 << 16, 1 << 44),
-        "the size above which a shard is split; decrease it for faster moves; a shard of the default size takes half a minute "
-        "to send to a new replica, and seconds to copy during a split",
+        "The size above which the cluster splits a shard. Decrease it to shorten the time needed to move a replica to another "
+        "node. A shard of the default size takes half a minute to send to a new replica, and seconds to copy during a split.",
         unit="bytes",
         default=512 << 20,
     )
     placement_split_documents: int = _setting(
         Range(100, 1 << 40),
-        "the number of documents above which a shard is split; decrease it if listing or counting a shard's documents is "
-        "too slow, which takes seconds for a million documents",
+        "The number of documents above which the cluster splits a shard. Listing or counting the documents of a shard takes "
+        "seconds if the shard has a million of them. Decrease the value if that is too slow.",
         default=1_000_000,
     )
     placement_split_load_percent: int = _setting(
         Range(0, 100),
-        "a shard is split if executing its commands uses more than this percentage of a CPU core for several minutes; when "
-        "you choose a value, note that a node uses only one core, and that it spends about as much time again on the "
-        "requests and responses for those commands; 0 disables load-based splitting",
+        "The load above which the cluster splits a shard, as a percentage of one CPU core. The load is the time spent "
+        "executing the shard's commands, and it must stay above this value for several minutes. A node uses only one core, "
+        "and handling requests and responses takes about as long as executing the commands. A shard with a load of 25 "
+        "therefore occupies about half of a node. 0 disables splitting by load.",
         default=25,
     )
     runaway_cpu_ms: int = _setting(
         Range(100, 600_000),
-        "the CPU time that a command or read may use beyond the time expected for the steps that it has executed; the node "
-        "interrupts it if it uses more",
+        "The limit on the CPU time of one command or read that its metered steps do not account for. The node estimates how "
+        "long the steps executed so far should have taken. If the actual CPU time exceeds that estimate by more than this "
+        "limit, the node interrupts the command or read.",
         unit="ms",
         default=1_000,
     )
     runaway_memory_bytes: int = _setting(
         Range(16 * 1024 * 1024, 1 << 40),
-        "a command or read is interrupted if the node's memory usage grows by more than this while it runs",
+        "The limit on how much the node's memory usage may grow during one command or read. If the usage grows by more, the "
+        "node interrupts the command or read.",
         unit="bytes",
         default=512 * 1024 * 1024,
     )
     watchdog_ms: int = _setting(
         Range(100, 600_000),
-        "the node exits if a command runs for longer than this, as a last resort when the command cannot be interrupted; "
-        "increase it on machines so slow that a legitimate command takes seconds",
+        "The CPU time after which the node's process exits if one command is still running. This is the last resort for a "
+        "command that the node cannot interrupt. Increase the time if your machines are so slow that a legitimate command "
+        "takes seconds.",
         unit="ms",
         default=10_000,
     )
     log_level: str = _setting(
         Choice(LOG_LEVELS),
-        "the minimum severity to log; `info` logs every change of Raft role or configuration, and `debug` is for "
-        "troubleshooting",
+        "The minimum severity of the events that the node logs. `info` includes every change of a replica's Raft role or "
+        "configuration. Use `debug` for troubleshooting.",
         default="info",
     )
     log_format: str = _setting(
         Choice(LOG_FORMATS),
-        "`json` is for log collectors: it writes one object per line, with the time, the level, the event's name, the node "
-        "and the event's own fields",
+        "The format of the node's log output. `json` is intended for log collectors. It writes one object per line, which "
+        "contains the time, the level, the event's name, the node's name, and the fields specific to that event.",
         default="text",
         kw_only=True,
     )
     poison_hook: str = _setting(
-        _MARKER, "TEST HOOK: the process exits on a command whose payload contains this string; empty disables it", default=""
+        _MARKER,
+        "TEST HOOK: the node's process exits when it executes a command whose payload contains this string.",
+        default="",
     )
     divergence_hook: str = _setting(
         _MARKER,
-        "TEST HOOK: makes replicas diverge; with the value `NODE,NODE:TEXT`, handlers on the listed nodes see their node's "
-        "name in place of TEXT; empty disables it",
+        "TEST HOOK: makes replicas diverge. The value has the form `NODE,NODE:TEXT`. On each listed node, handlers see the "
+        "name of that node in place of TEXT.",
         default="",
     )
     _: KW_ONLY
     halt_hook: str = _setting(
-        _MARKER, "TEST HOOK: a replica halts on a command whose payload contains this string; empty disables it", default=""
+        _MARKER, "TEST HOOK: a replica halts when it reaches a command whose payload contains this string.", default=""
     )
     meter_hook: int = _setting(
         Range(0, 1),
-        "TEST HOOK: 1 disables step metering, so that only the limits runaway_cpu_ms and runaway_memory_bytes can interrupt "
-        "a handler",
+        "TEST HOOK: 1 disables the metering of steps. Only `runaway_cpu_ms` and `runaway_memory_bytes` can then interrupt a "
+        "handler.",
         default=0,
     )
     advertise: str = _setting(
         _OPTIONAL_ADDRESS,
-        "the address at which peers reach this node, if it differs from `host`; required if `host` is 0.0.0.0 or ::, unless "
-        "initial_nodes lists this node",
+        "The address at which peers reach this node. Set it if that address differs from `host`. If `host` is 0.0.0.0 or ::, "
+        "either this setting or the node's entry in `initial_nodes` must give the address.",
         default="",
     )
     advertise_peer_port: int = _setting(
         Range(0, 65535),
-        "the port at which peers reach `peer_port`, if a container or router maps it to a different port; 0 if it is not "
-        "mapped",
+        "The port that peers connect to in order to reach this node's `peer_port`. Set it if a container or router maps the "
+        "port to a different number. 0 means the same as `peer_port`.",
         default=0,
     )
     advertise_gossip_port: int = _setting(
         Range(0, 65535),
-        "the UDP and TCP port at which peers reach `gossip_port`; 0 if it is not mapped to a different port",
+        "The UDP and TCP port that peers connect to in order to reach this node's `gossip_port`. Set it if a container or "
+        "router maps the port to a different number. 0 means the same as `gossip_port`.",
         default=0,
     )
     advertise_clients: str = _setting(
         _OPTIONAL_HOST_PORT,
-        "the address at which clients reach this node, for nodes behind NAT or a load balancer; defaults to the host name "
-        "that is advertised to peers and the port client_port",
+        "The address at which clients reach this node. Set it if the node is behind NAT or a load balancer. By default, the "
+        "address consists of the host that the node advertises to peers, and `client_port`.",
         default="",
     )
     secrets_file: str = _setting(
         _OPTIONAL_PATH,
-        "a file with the output of `moot secrets create`, which must be the same on all nodes of a new secure cluster; "
-        "after the first start, the file is used only if its secrets are newer than the node's, as is needed when the node "
-        "was offline during a secret rotation",
+        "A file that contains the output of `moot secrets create`. All nodes of a new secure cluster need the same secrets. "
+        "After its first start, a node uses the file only if the secrets in it are newer than those that the node has stored. "
+        "You can therefore use the file to update a node that was offline while the secrets were rotated.",
         change=NEW_NODE,
         default="",
     )
     invitation: str = _setting(
         _OPTIONAL_PATH,
-        "the join token printed by `moot node invite`, or a file that contains it, for joining a secure cluster; it is "
-        "ignored once the node has joined",
+        "The invitation with which this node joins a secure cluster: either the token that `moot node invite` prints, or the "
+        "path of a file that contains the token. The node ignores this setting after it has joined.",
         change=NEW_NODE,
         default="",
         repr=False,
     )
     client_names: tuple[str, ...] = _setting(
         None,
-        "additional host names and IP addresses at which clients reach this node in a secure cluster; they are added to its "
-        "TLS certificate",
+        "Additional host names and IP addresses at which clients reach this node. In a secure cluster, they are added to the "
+        "node's TLS certificate.",
         default=(),
     )
     http_origins: tuple[str, ...] = _setting(
         None,
-        "additional web origins whose pages may use the cluster, such as https://app.example; pages served by the cluster's "
-        "own documents are always allowed",
+        "Additional web origins, such as https://app.example, whose pages may send requests to the cluster. Pages that the "
+        "cluster's own documents serve are always allowed.",
         default=(),
     )
     client_certificate: str = _setting(
         _OPTIONAL_PATH,
-        "a certificate chain (PEM) to present to clients instead of the one that the cluster issues; it is reloaded when it "
-        "changes",
+        "A file with the TLS certificate chain (PEM) that the node presents to clients, in place of the certificate that the "
+        "cluster issues. The node reloads the file when the file changes.",
         default="",
     )
-    client_key: str = _setting(_OPTIONAL_PATH, "the private key (PEM) for client_certificate", default="")
+    client_key: str = _setting(_OPTIONAL_PATH, "A file with the private key (PEM) for `client_certificate`.", default="")
     insecure: str = _setting(
         Choice(("off", "on")),
-        "`on` acknowledges that this node of a plain cluster is reachable from other machines, which suppresses the warning "
-        "in the log",
+        "Whether you accept that other machines can reach this node although its cluster is plain, and therefore has no "
+        "authentication. `on` suppresses the warning that the node otherwise logs. It also stops the value `on` of `init` "
+        "from making a new cluster secure.",
         default="off",
     )
     principal_streams_max: int = _setting(
         Range(1, 1 << 20),
-        "the maximum number of sessions, watches and worker streams that one principal can have open on this node; a server "
-        "that watches documents on behalf of its users may need hundreds",
+        "The maximum number of streams that one principal can have open on this node. Each session, worker stream and "
+        "standalone watch counts as one stream. An application server that watches documents on behalf of its users may need "
+        "hundreds of streams.",
         default=1024,
     )
     principal_operations_per_second: int = _setting(
         Range(0, 1 << 30),
-        "the per-principal rate limit for operations on this node; set it to about a third of the node's capacity, so that "
-        "one client cannot starve the others; `moot bench flood` measures a suitable limit for your machines; 0 means 5,000 "
-        "in a secure cluster, and no limit in a plain one, where principals are not authenticated",
+        "The maximum number of operations per second that one principal can send to this node. Set it to about a third of the "
+        "node's maximum throughput, so that one client cannot starve the others. `moot bench flood` measures a suitable limit "
+        "for your machines. In a secure cluster, 0 means 5,000. In a plain cluster, 0 means no limit, because principals are "
+        "not authenticated there.",
         default=0,
     )
     principal_bytes_per_second: int = _setting(
         Range(0, 1 << 40),
-        "the per-principal rate limit for payload bytes on this node; the resulting disk writes are several times this "
-        "rate, because every replica stores the payloads; 0 means 16 MiB in a secure cluster, and no limit in a plain one",
+        "The maximum number of payload bytes per second that one principal can send to this node. The cluster writes several "
+        "times as many bytes to disk, because every replica stores the payloads. In a secure cluster, 0 means 16 MiB. In a "
+        "plain cluster, 0 means no limit.",
         unit="bytes",
         default=0,
     )
     chaos: str = _setting(
         Choice(("off", "network", "pause", "kill")),
-        "for staging clusters, the faults that operators may inject into this node with `moot chaos live --context`, each "
-        "for a few seconds; `network` allows delaying or withholding the node's messages to peers, `pause` also allows "
-        "suspending the process, and `kill` also allows crashing and restarting the process",
+        "The faults that operators may inject into this node with `moot chaos live --context`. Use it only in staging "
+        "clusters. Each fault lasts a few seconds. `network` allows delaying or withholding the node's traffic to its peers. "
+        "`pause` allows those faults and also suspending the node's process. `kill` allows all of these and also crashing and "
+        "restarting the process.",
         default="off",
     )
     archive: str = _setting(
         ARCHIVE,
-        "the location of the archive, a continuous backup of all commands from which the cluster can be restored; use the "
-        "same value on all nodes",
+        "The location of the archive, which is a continuous backup of all commands. The cluster can be restored from the "
+        "archive. Use the same value on all nodes.",
         default="",
     )
     archive_credentials: str = _setting(
         Choice(("environment", "machine")),
-        "the source of the archive's credentials: `environment` reads variables such as AWS_ACCESS_KEY_ID, and `machine` "
-        "queries the cloud's instance metadata service",
+        "Where the node gets its credentials for the archive's object store. With `environment`, it reads variables such as "
+        "AWS_ACCESS_KEY_ID. With `machine`, it queries the cloud's instance metadata service.",
         default="environment",
     )
     archive_key_file: str = _setting(
         _OPTIONAL_PATH,
-        "a file with the archive's encryption keys, which must be the same on all nodes; keep a copy elsewhere, because the "
-        "archive cannot be restored without them",
+        "A file with the archive's encryption keys. All nodes need the same keys. Keep a copy of the file outside the "
+        "cluster, because you cannot restore from the archive without the keys.",
         default="",
     )
     archive_every_ms: int = _setting(
         Range(100, 3_600_000),
-        "how often a node uploads new commands to the archive; this sets the recovery point objective (RPO), because commands "
-        "since the last upload are lost if the whole cluster is lost; the object store may charge for each upload",
+        "The interval at which the node uploads new commands to the archive. It determines the recovery point objective "
+        "(RPO): if the whole cluster is lost, so are the commands since the last upload. A shorter interval can cost more, "
+        "because an object store may charge for each upload.",
         unit="ms",
         default=5_000,
     )
     archive_backlog_bytes: int = _setting(
         Range(1 << 20, 1 << 44),
-        "how much Raft log a node retains for later upload while the archive is unreachable; beyond this limit, the node "
-        "truncates its log anyway, which leaves a gap in the archive",
+        "How much of its Raft log the node retains for later upload while the archive is unreachable. Beyond this limit, the "
+        "node truncates entries that it has not uploaded, which leaves a gap in the archive.",
         unit="bytes",
         default=1 << 30,
     )
     archive_days: int = _setting(
         Range(0, 36_500),
-        "the retention period for point-in-time recovery; objects that are not needed to restore to a time within this period "
-        "are deleted; 0 keeps everything",
+        "The retention period for point-in-time recovery. An object is deleted from the archive when no restore to a time "
+        "within this period needs it. 0 keeps everything.",
         unit="days",
         default=14,
     )
     cold_after_days: int = _setting(
         Range(0, 36_500),
-        "documents that have been idle this long are offloaded from disk to the archive, and loaded again on their next use; "
-        "use the same value on all nodes; 0 disables offloading",
+        "How long a document must be idle before the cluster offloads it from the nodes' disks to the archive. The document "
+        "is loaded again on its next use. Use the same value on all nodes. 0 disables offloading.",
         unit="days",
         default=0,
     )
     history_days: int = _setting(
         Range(0, 36_500),
-        "the minimum retention period for document history on the nodes; older commands are deleted, so a document's "
-        "earlier states can then be inspected only in the archive, if archive_days is longer; use the same value on all "
-        "nodes; 0 keeps everything",
+        "The minimum time for which the node retains the commands in each document's history. After the node has deleted "
+        "older commands, you can inspect the document's states from that time only through the archive, and only if "
+        "`archive_days` is longer than `history_days`. Use the same value on all nodes. 0 keeps everything.",
         unit="days",
         default=0,
     )
     uploads_kept_s: int = _setting(
         Range(10, 7 * 24 * 3600),
-        "an uploaded file larger than 256 KiB is deleted after this time unless a document references it; use the same value "
-        "on all nodes",
+        "How long the cluster keeps an uploaded file larger than 256 KiB if no document references the file. Use the same "
+        "value on all nodes.",
         unit="s",
         default=3600,
     )

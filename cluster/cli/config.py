@@ -41,7 +41,7 @@ def with_settings(function: Callable[..., Any]) -> Callable[..., Any]:
         default = "" if setting.default in (None, "", (), {}) else f" Default: {setting.default}."
         option = typer.Option(
             f"--{setting.name.replace('_', '-')}",
-            help=escape(f"{setting.why[:1].upper()}{setting.why[1:]}. Allowed: {setting.legal}{unit}.{default}"),
+            help=escape(f"{setting.why} Allowed: {setting.legal}{unit}.{default}"),
             metavar=(setting.unit or "value").upper(),
             rich_help_panel="Settings: override moot.toml and MOOT_*",
         )
