@@ -3,12 +3,13 @@
 isort:skip_file
 The administrative API, which operator commands such as `moot status`, `where`, `shards`, `space` and `doc log` call.
 
-Any node accepts any call. A method marked "node-local" uses the state of the node that serves it. If that requires a replica
-that the node does not have, the call fails with FAILED_PRECONDITION (reason NO_REPLICA, with `holders` in the details). A
-method marked "forwarded to the shard leader" can fail with UNAVAILABLE during a leader change (reason NOT_LEADER, with
-`leader` and `leader_gateway_address` in the details; both are empty if unknown). Any other method is based on the cluster
-metadata, unless its description says otherwise. Every node then returns the same result, except that a node's copy of the
-metadata can lag.
+Any node accepts any call. The node that executes a call is called the serving node, or "this node". A method marked
+"node-local" uses the serving node's own state. If the method needs a replica that the serving node does not have, the call
+fails with FAILED_PRECONDITION (reason NO_REPLICA), and the detail `holders` lists the nodes that have one. A method marked
+"forwarded to the shard leader" can fail with UNAVAILABLE during a leader change (reason NOT_LEADER). The details `leader`
+and `leader_gateway_address` then identify the leader, or are empty if the leader is unknown. Any other method is based on
+the cluster metadata, unless its description says otherwise. Such a method returns the same result on every node whose copy
+of the metadata is up to date.
 
 To address a specific node, set the request metadata `moot-node: n2`, and the gateway forwards the call to that node. Errors
 have the format that documents.proto describes.
@@ -76,7 +77,7 @@ class _NodeStandingEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_NodeStan
     NODE_STANDING_DRAINING: _NodeStanding.ValueType  # 2
     """The node keeps its replicas, but leads no shards and receives no new replicas."""
     NODE_STANDING_DECOMMISSIONING: _NodeStanding.ValueType  # 3
-    """The node's replicas are moving to other nodes, after which it is removed."""
+    """The node's replicas are moving to other nodes. When it has none left, the node is removed."""
     NODE_STANDING_REMOVED: _NodeStanding.ValueType  # 4
     """The node has been permanently removed from the cluster."""
 
@@ -90,7 +91,7 @@ NODE_STANDING_ACTIVE: NodeStanding.ValueType  # 1
 NODE_STANDING_DRAINING: NodeStanding.ValueType  # 2
 """The node keeps its replicas, but leads no shards and receives no new replicas."""
 NODE_STANDING_DECOMMISSIONING: NodeStanding.ValueType  # 3
-"""The node's replicas are moving to other nodes, after which it is removed."""
+"""The node's replicas are moving to other nodes. When it has none left, the node is removed."""
 NODE_STANDING_REMOVED: NodeStanding.ValueType  # 4
 """The node has been permanently removed from the cluster."""
 Global___NodeStanding: _TypeAlias = NodeStanding  # noqa: Y015
@@ -232,8 +233,8 @@ class _CommandKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_CommandKi
     COMMAND_KIND_SENT: _CommandKind.ValueType  # 14
     """The document received the outcome of a message that it sent to another document."""
     COMMAND_KIND_FORGET: _CommandKind.ValueType  # 15
-    """The document stopped tracking some documents that had sent it messages. It needed that state only for deduplication, and
-    those senders have no messages in flight to it.
+    """The document discarded its deduplication state for some of the documents that had sent it messages. That state is no longer
+    needed, because those senders have no messages in flight to the document.
     """
     COMMAND_KIND_ERASE: _CommandKind.ValueType  # 16
     """An operator erased the document or its earlier history. The payload contains the reason."""
@@ -276,8 +277,8 @@ COMMAND_KIND_DELIVER: CommandKind.ValueType  # 13
 COMMAND_KIND_SENT: CommandKind.ValueType  # 14
 """The document received the outcome of a message that it sent to another document."""
 COMMAND_KIND_FORGET: CommandKind.ValueType  # 15
-"""The document stopped tracking some documents that had sent it messages. It needed that state only for deduplication, and
-those senders have no messages in flight to it.
+"""The document discarded its deduplication state for some of the documents that had sent it messages. That state is no longer
+needed, because those senders have no messages in flight to the document.
 """
 COMMAND_KIND_ERASE: CommandKind.ValueType  # 16
 """An operator erased the document or its earlier history. The payload contains the reason."""
@@ -296,7 +297,9 @@ class _RemedyEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Remedy.ValueTy
     REMEDY_UNSPECIFIED: _Remedy.ValueType  # 0
     """The status is unknown."""
     REMEDY_WAITING: _Remedy.ValueType  # 1
-    """Too few voters have responded to determine which state has a majority. The document rejects commands until they respond."""
+    """Too few voters have responded to determine which state has a majority. The document rejects commands until enough voters
+    respond.
+    """
     REMEDY_HEALING: _Remedy.ValueType  # 2
     """The minority is adopting the majority's state."""
     REMEDY_HEALED: _Remedy.ValueType  # 3
@@ -310,7 +313,9 @@ class Remedy(_Remedy, metaclass=_RemedyEnumTypeWrapper):
 REMEDY_UNSPECIFIED: Remedy.ValueType  # 0
 """The status is unknown."""
 REMEDY_WAITING: Remedy.ValueType  # 1
-"""Too few voters have responded to determine which state has a majority. The document rejects commands until they respond."""
+"""Too few voters have responded to determine which state has a majority. The document rejects commands until enough voters
+respond.
+"""
 REMEDY_HEALING: Remedy.ValueType  # 2
 """The minority is adopting the majority's state."""
 REMEDY_HEALED: Remedy.ValueType  # 3
@@ -332,9 +337,9 @@ class _NodeFaultEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_NodeFault.V
     NODE_FAULT_KILL: _NodeFault.ValueType  # 2
     """The node's process exits as if it had crashed, and then restarts."""
     NODE_FAULT_CUT: _NodeFault.ValueType  # 3
-    """The node holds back all messages to the given peers until the fault ends."""
+    """The node withholds all traffic to the given peers until the fault ends."""
     NODE_FAULT_DELAY: _NodeFault.ValueType  # 4
-    """The node delays all messages to the given peers."""
+    """The node delays all traffic to the given peers."""
 
 class NodeFault(_NodeFault, metaclass=_NodeFaultEnumTypeWrapper):
     """A fault that can be injected into a node."""
@@ -346,9 +351,9 @@ NODE_FAULT_PAUSE: NodeFault.ValueType  # 1
 NODE_FAULT_KILL: NodeFault.ValueType  # 2
 """The node's process exits as if it had crashed, and then restarts."""
 NODE_FAULT_CUT: NodeFault.ValueType  # 3
-"""The node holds back all messages to the given peers until the fault ends."""
+"""The node withholds all traffic to the given peers until the fault ends."""
 NODE_FAULT_DELAY: NodeFault.ValueType  # 4
-"""The node delays all messages to the given peers."""
+"""The node delays all traffic to the given peers."""
 Global___NodeFault: _TypeAlias = NodeFault  # noqa: Y015
 
 class _Role:
@@ -463,8 +468,9 @@ class GetStatusResponse(_message.Message):
     uptime_ms: _builtins.int
     """The uptime of the serving node, in milliseconds."""
     documents_ahead_ms: _builtins.int
-    """How far document time (the time that handlers see) is ahead of the wall clocks in the shards that the serving node leads, or
-    0 if it is not ahead. Document time never decreases, so it stays ahead after a clock that ran fast is set back.
+    """How far document time (the time that handlers see) is ahead of the wall clocks in the shards that the serving node leads,
+    in milliseconds. 0 if it is not ahead. Document time follows the leader's clock but never decreases. If that clock ran fast
+    and is then set back, document time is left ahead.
     """
     alarms_held: _builtins.bool
     """Whether alarms and asks are suspended because the cluster was restored from an archive. See ReleaseAlarms."""
@@ -473,14 +479,14 @@ class GetStatusResponse(_message.Message):
     SetDocumentSpeed.
     """
     copies: _builtins.int
-    """The lowest number of healthy replicas of any shard. A replica is healthy if its node is alive and it accepts entries from its
-    leader.
+    """The lowest number of healthy replicas of any shard. A replica is healthy if it accepts entries from its leader and its node
+    is alive.
     """
     copies_wanted: _builtins.int
     """The replication factor of the cluster."""
     python_version: _builtins.str
-    """The Python version of the serving node, such as 3.13.1. Empty if that node, or the gateway that relays the call, runs a
-    release before 0.4.
+    """The Python version of the serving node, such as 3.13.1. Empty if either the serving node or the gateway that relays the
+    call runs a release before 0.4.
     """
     @_builtins.property
     def shards_leaderless(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -492,7 +498,7 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def shards_changing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards that the serving node leads and that have a replica move in progress or left incomplete."""
+        """Among the shards that the serving node leads, those in which the move of a replica is in progress or was left incomplete."""
 
     @_builtins.property
     def shards_without_quorum(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -500,7 +506,9 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def failure_domains(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailureDomain]:
-        """The impact of losing each zone, and each host that runs several nodes."""
+        """The effect that a failure of a whole zone or host would have. The list covers every zone, and every host that runs several
+        nodes.
+        """
 
     @_builtins.property
     def maintenance(self) -> Global___Maintenance:
@@ -509,12 +517,15 @@ class GetStatusResponse(_message.Message):
     @_builtins.property
     def replicas_lagging(self) -> _containers.RepeatedCompositeFieldContainer[Global___LaggingReplica]:
         """In the shards that the serving node leads, the followers that are behind and have made no progress for several seconds,
-        although their nodes are alive. At most 100, longest stalled first.
+        although their nodes are alive. The list has at most 100 followers, starting with the one that has been stalled the
+        longest.
         """
 
     @_builtins.property
     def peer_problems(self) -> _containers.RepeatedCompositeFieldContainer[Global___PeerProblem]:
-        """Peers with which the serving node cannot communicate, because they are incompatible or one side rejects the connection."""
+        """Peers with which the serving node cannot communicate, because the two nodes are incompatible or one of them rejects the
+        connection.
+        """
 
     @_builtins.property
     def archive(self) -> Global___ArchiveProgress:
@@ -538,11 +549,13 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def recovery_unfinished(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The lost nodes of a quorum recovery that was interrupted before this node completed its part."""
+        """If a quorum recovery was interrupted before the serving node completed its part, the nodes that this recovery declared
+        lost.
+        """
 
     @_builtins.property
     def shards_reserved(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards for which the serving node keeps a reserve: its replica from before a quorum recovery."""
+        """The shards for which the serving node keeps a reserve, which is the node's stopped replica from before a quorum recovery."""
 
     def __init__(
         self,
@@ -597,8 +610,8 @@ class Expiry(_message.Message):
     WHAT_FIELD_NUMBER: _builtins.int
     AT_MS_FIELD_NUMBER: _builtins.int
     what: _builtins.str
-    """The item that expires: a setting such as `client_certificate`, `former_secrets` for client credentials from before a secret
-    rotation, or `issuer:NAME` for the certificate of a token issuer.
+    """The item that expires. `former_secrets` means the client credentials from before a secret rotation. `issuer:NAME` means the
+    certificate of a token issuer. Any other value is the name of a setting, such as `client_certificate`.
     """
     at_ms: _builtins.int
     """The expiration time, in Unix milliseconds."""
@@ -618,8 +631,9 @@ Global___Expiry: _TypeAlias = Expiry  # noqa: Y015
 
 @_typing.final
 class RecentWork(_message.Message):
-    """A profile of a node's recent load. A node works on one thing at a time, so all of the times compete for the same measurement
-    period. Only operators receive the names of documents, handlers and principals.
+    """A profile of a node's recent load. A node does one piece of work at a time, so each execution time below is a share of the
+    measurement period `window_ms`. The names of documents, handlers and principals are included only if the caller is an
+    operator.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -673,7 +687,7 @@ class RecentWork(_message.Message):
 
     @_builtins.property
     def longest(self) -> Global___TimeSpent:
-        """The longest single operation, during which the node served no other requests."""
+        """The longest uninterrupted piece of work. The node served no other requests while it ran."""
 
     @_builtins.property
     def shards(self) -> _containers.RepeatedCompositeFieldContainer[Global___TimeSpent]:
@@ -685,7 +699,7 @@ class RecentWork(_message.Message):
 
     @_builtins.property
     def packets(self) -> _containers.RepeatedCompositeFieldContainer[Global___PacketsSent]:
-        """Packet counts for each peer. Empty if the operating system does not provide them."""
+        """The numbers of packets sent to each peer. Empty if the operating system does not provide these numbers."""
 
     @_builtins.property
     def failures(self) -> _containers.RepeatedCompositeFieldContainer[Global___RecentFailures]:
@@ -817,8 +831,8 @@ class RecentFailures(_message.Message):
     handler: _builtins.str
     """The handler that failed most recently, in the format of `HandlerTime.handler`."""
     replaced_ago_ms: _builtins.int
-    """The time since the space's latest deployment. Unset if that was the space's first deployment, or if all of the failures
-    precede it.
+    """The time since the space's latest deployment. Unset if the space has had only one deployment, or if all of the failures
+    occurred before the latest deployment.
     """
     def __init__(
         self,
@@ -840,7 +854,7 @@ Global___RecentFailures: _TypeAlias = RecentFailures  # noqa: Y015
 
 @_typing.final
 class WorkersAtWork(_message.Message):
-    """The backlog of one principal's workers for the asks of one space."""
+    """The backlog of the asks that the documents of one space have addressed to the workers of one principal."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -857,7 +871,7 @@ class WorkersAtWork(_message.Message):
     in_work: _builtins.int
     """The number of asks that are currently leased to workers."""
     oldest_ms: _builtins.int
-    """The time since the oldest of those asks was first leased."""
+    """The time since the oldest of the leased asks was first leased."""
     documents_waiting: _builtins.int
     """The number of documents that are known to have asks waiting for a worker."""
     behind_ms: _builtins.int
@@ -958,11 +972,11 @@ class SecretsStatus(_message.Message):
     number: _builtins.int
     """The generation of the node's secrets. It starts at 0 and increases with each rotation."""
     wanted: _builtins.int
-    """The current generation according to the cluster metadata. If it exceeds `number`, the node has not received the new secrets
-    yet.
+    """The current generation according to the cluster metadata. If this generation is higher than `number`, the node has not
+    received the new secrets yet.
     """
     made_by: _builtins.str
-    """The node that generated the current secrets. Empty if they were never rotated."""
+    """The node that generated the current secrets. Empty if the secrets were never rotated."""
     theft: _builtins.bool
     """Whether any secrets of this cluster have ever been reported stolen."""
     stolen: _builtins.bool
@@ -1008,45 +1022,51 @@ class ArchiveProgress(_message.Message):
     none.
     """
     trouble: _builtins.str
-    """A human-readable error from the last upload to the store. Empty if the upload succeeded."""
+    """A human-readable error from the last upload to the archive's object store. Empty if the upload succeeded."""
     ended: _builtins.str
-    """A human-readable reason why the node has stopped archiving until it restarts. Empty while archiving continues."""
+    """A human-readable reason why the node has stopped archiving. Archiving then resumes only when the node restarts. Empty while
+    archiving continues.
+    """
     keeps_versions: _builtins.bool
-    """Whether the store retains deleted objects as noncurrent versions until a lifecycle rule of the bucket deletes them."""
+    """Whether the object store retains deleted objects as noncurrent versions until a lifecycle rule of the bucket deletes them."""
     replaces: _builtins.bool
-    """Whether the store ignores conditional writes and overwrites existing objects."""
+    """Whether the object store ignores conditional writes and overwrites existing objects."""
     lacks_files: _builtins.bool
-    """Whether the archive is still missing a large file (an upload above 256 KiB) that is referenced in a shard that the node
-    leads.
+    """Whether the archive is still missing a large file (an upload above 256 KiB) that a document references. Only the shards
+    that the node leads are considered.
     """
     files_to_fetch: _builtins.int
-    """The number of large files that the node must still download from the archive because no node has them. After a restore, this
-    includes all large files.
+    """The number of large files that the node must still download from the archive because no node has them. Immediately after a
+    restore, no node has any large file.
     """
     archive_id: _builtins.str
     """The archive's random ID, in hexadecimal. Empty while `unidentified` is true, and before release 0.4."""
     unidentified: _builtins.bool
-    """Whether the node has not yet determined the ID of the archive in the store. It uploads nothing until it has."""
+    """Whether the node has yet to determine the ID of the archive in the object store. The node uploads nothing until it knows
+    that ID.
+    """
     @_builtins.property
     def shards_cut(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards whose archived log has a gap. The store was unavailable for so long that the node truncated entries that it had
-        not uploaded.
+        """The shards whose archived log has a gap. A gap arises if the object store is unavailable for so long that the node
+        truncates entries that it has not uploaded.
         """
 
     @_builtins.property
     def shards_without_base(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards that the node leads and that cannot be restored to the present until a base backup is written."""
+        """Among the shards that the node leads, those whose latest state cannot be restored from the archive until a new base backup
+        is written.
+        """
 
     @_builtins.property
     def shards_without_packs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards that the node leads and that have cold documents whose packs are only in an archive that the cluster used
-        earlier.
+        """Among the shards that the node leads, those with cold documents that are missing from the current archive. The packs with
+        these documents are only in an archive that the cluster used earlier.
         """
 
     @_builtins.property
     def restorable(self) -> _containers.RepeatedCompositeFieldContainer[Global___RestorableShard]:
-        """The shards that the node leads and knows to be restorable. The archive is complete if the union of these lists over all nodes
-        includes the system shard and covers all key hashes.
+        """The shards that the node leads and knows to be restorable. To check that the archive is complete, combine this list from
+        all nodes. The combined list must include the system shard and cover all key hashes.
         """
 
     def __init__(
@@ -1182,10 +1202,10 @@ class FailureDomain(_message.Message):
     """The value of the label."""
     failures_tolerated: _builtins.int
     """The number of additional nodes in the domain that can fail, in any combination, without any shard losing its quorum. If the
-    cluster tolerates the loss of the whole domain, this is the number of its live nodes.
+    cluster tolerates the loss of the whole domain, this is the number of live nodes in the domain.
     """
     why: _builtins.str
-    """A human-readable explanation for the first of those shards."""
+    """A human-readable explanation of why the first shard in `shards_stopped` would lose its quorum."""
     @_builtins.property
     def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes in the domain, including dead ones, sorted by name."""
@@ -1339,8 +1359,8 @@ class Node(_message.Message):
     standing_since_ms: _builtins.int
     """The time at which the node entered its membership state, in Unix milliseconds, or 0 if unknown."""
     clock_ahead_ms: _builtins.int
-    """The offset of the node's clock from the median of all clocks known to the serving node. Positive if it is ahead, and unset if
-    unknown.
+    """The offset of the node's clock from the median of all clocks known to the serving node. The offset is positive if the
+    node's clock is ahead. Unset if unknown.
     """
     @_builtins.property
     def labels(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
@@ -1379,7 +1399,9 @@ Global___Node: _TypeAlias = Node  # noqa: Y015
 
 @_typing.final
 class Vitals(_message.Message):
-    """The disk and memory usage of a node. Values are accurate to about one sixteenth and can be several seconds old."""
+    """The disk and memory usage of a node. Each value is accurate to within about 6% (one sixteenth), and can be several seconds
+    old.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1391,7 +1413,7 @@ class Vitals(_message.Message):
     disk_free_bytes: _builtins.int
     """The free space on the disk that holds the data directory."""
     disk_free_bytes_min: _builtins.int
-    """The minimum free space. Below it, the node rejects commands."""
+    """The amount of free disk space below which the node rejects commands."""
     memory_bytes: _builtins.int
     """The memory that the node's process uses."""
     memory_free_bytes: _builtins.int
@@ -1515,7 +1537,7 @@ Global___GetDiagnosticsResponse: _TypeAlias = GetDiagnosticsResponse  # noqa: Y0
 
 @_typing.final
 class CodeFailure(_message.Message):
-    """A failure of document code while it handled a message. It omits the contents of the message."""
+    """A failure of document code during the handling of a message. The report omits the contents of the message."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1599,8 +1621,9 @@ class GetCountersResponse(_message.Message):
 
     @_builtins.property
     def calls(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallTimes]:
-        """A histogram of client call latency, from arrival at this node to the response, in ascending order. It omits empty buckets,
-        and calls that were rejected because the node could not accept them at the time.
+        """A histogram of the latency of client calls, measured from a call's arrival at this node to its response. The buckets are in
+        ascending order, and empty buckets are omitted. Calls that the node rejected because it was temporarily unable to accept
+        them are not counted.
         """
 
     def __init__(
@@ -1694,28 +1717,30 @@ class ExplainNodeResponse(_message.Message):
     node_id: _builtins.str
     """The observed node."""
     state: Global___NodeState.ValueType
-    """The node's current state in the observer's failure detector."""
+    """The observed node's current state in the observer's failure detector."""
     published: Global___NodeState.ValueType
-    """The node's state as the observer reports it for replica placement. It changes more slowly than `state`, to damp flapping,
-    and shows a suspect node as alive.
+    """The observed node's state as the observer reports it for replica placement. To damp flapping, this value changes more
+    slowly than `state`, and shows a suspect node as alive.
     """
     boot_generation: _builtins.int
-    """The node's boot generation, as known to the observer."""
+    """The observed node's boot generation, as known to the observer. See `Node.boot_generation`."""
     incarnation: _builtins.int
-    """The node's incarnation number, which the node increases each time it refutes a suspicion."""
+    """The observed node's SWIM incarnation number, which that node increases each time it refutes a suspicion."""
     in_state_ms: _builtins.int
-    """How long the node has been in `state`."""
+    """How long the observed node has been in `state`."""
     rtt_us: _builtins.int
     """The smoothed round-trip time of a datagram, in microseconds."""
     local_health: _builtins.int
-    """The observer's estimate of its own slowness (the local health score of Lifeguard), from 0 (healthy) to 8 (worst)."""
+    """The observer's estimate of its own slowness (the local health score in Lifeguard, an extension of SWIM), from 0 (healthy)
+    to 8 (worst).
+    """
     stalls: _builtins.int
     """The number of times that the observer's process has stalled."""
     refutations: _builtins.int
     """The number of times that the observer has refuted a suspicion of itself."""
     @_builtins.property
     def accusers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The nodes that currently suspect the node."""
+        """The nodes that currently suspect the observed node."""
 
     @_builtins.property
     def paths(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodePath]:
@@ -1798,12 +1823,12 @@ class NodeEpisode(_message.Message):
     teller: _builtins.str
     """The node that reported the change to the observer, or the observer itself if its own probe or timer caused the change."""
     boot_generation: _builtins.int
-    """The node's boot generation at the time."""
+    """The observed node's boot generation at the time of the change."""
     incarnation: _builtins.int
-    """The node's incarnation number at the time."""
+    """The observed node's incarnation number at the time of the change."""
     @_builtins.property
     def accusers(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeAccuser]:
-        """The nodes that suspected the node, with the probes that failed."""
+        """The nodes that suspected the observed node, with the probes that failed."""
 
     def __init__(
         self,
@@ -2175,7 +2200,7 @@ class Replica(_message.Message):
     role: Global___ReplicaRole.ValueType
     """The replica's role in its Raft group."""
     match_index: _builtins.int
-    """The highest log index known to be durable on the replica. Only the leader reports it; other nodes return 0."""
+    """The highest log index known to be durable on the replica. 0 unless the serving node leads the shard."""
     def __init__(
         self,
         *,
@@ -2248,7 +2273,9 @@ class GetShardConfigurationResponse(_message.Message):
     configuration_index: _builtins.int
     """The log index of the entry that contains this configuration, or 0 for the shard's initial configuration."""
     committed: _builtins.bool
-    """Whether that entry is committed. Until then, it can be overwritten, and no further configuration change can start."""
+    """Whether that entry is committed. Until the entry is committed, it can be overwritten, and no further configuration change
+    can start.
+    """
     joint: _builtins.bool
     """Whether the group is in a joint configuration, which requires majorities of both the old and the new voters."""
     transferring_to: _builtins.str
@@ -2402,7 +2429,7 @@ class MoveReplicaResponse(_message.Message):
     done: _builtins.bool
     """Whether the move is complete, including the update of the shard map."""
     changed: _builtins.bool
-    """Whether this call performed a step."""
+    """Whether this call advanced the move."""
     waiting_for: _builtins.str
     """A human-readable description of what the move is waiting for. Empty if it is not waiting."""
     lag_entries: _builtins.int
@@ -2561,7 +2588,7 @@ class SplitShardResponse(_message.Message):
     """The leader of the new shard. Empty if unknown."""
     @_builtins.property
     def content(self) -> Global___ShardContent:
-        """The data that the leader scanned to choose the split point. Unset if the request specified `at`."""
+        """Statistics on the data that the leader scanned to choose the split point. Unset if the request specified `at`."""
 
     def __init__(
         self,
@@ -2594,11 +2621,13 @@ class ShardContent(_message.Message):
     COMPLETE_FIELD_NUMBER: _builtins.int
     BELOW_PERMILLE_FIELD_NUMBER: _builtins.int
     documents: _builtins.int
-    """The number of documents, including tombstones."""
+    """The number of documents, including the tombstones of deleted documents."""
     bytes: _builtins.int
     """The total size of their checkpoints, excluding history."""
     complete: _builtins.bool
-    """Whether the scan covered the whole shard. For a large shard, a sample is enough to choose the split point."""
+    """Whether the scan covered the whole shard. In a large shard, the leader scans only a sample, which is enough to choose the
+    split point.
+    """
     below_permille: _builtins.int
     """The fraction of the bytes that lie below the split point, in thousandths."""
     def __init__(
@@ -2716,12 +2745,10 @@ class DeploySpaceRequest(_message.Message):
     force: _builtins.bool
     """If true, the code is deployed even if it would reject messages that the previous version accepts."""
     drop_fields: _builtins.bool
-    """If true, the code is deployed even if it removes fields in which documents hold data. Otherwise such a deployment is
-    rejected.
-    """
+    """Whether to allow code that removes fields in which documents hold data. If false, such a deployment is rejected."""
     @_builtins.property
     def files(self) -> _containers.RepeatedCompositeFieldContainer[Global___BundleFile]:
-        """The files of the bundle, which the gateway's node converts to the canonical encoding."""
+        """The files of the bundle. The node that receives the call converts them to the canonical encoding."""
 
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
@@ -2753,8 +2780,8 @@ Global___DeploySpaceRequest: _TypeAlias = DeploySpaceRequest  # noqa: Y015
 
 @_typing.final
 class DeploymentPlan(_message.Message):
-    """The subset of documents that receives a deployment. Other documents keep their code, and new documents outside the subset use
-    the previous deployment.
+    """The subset of documents that receives a deployment. Existing documents outside the subset keep their code. New documents
+    outside the subset use the previous deployment.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -2835,8 +2862,8 @@ class DeploySpaceResponse(_message.Message):
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Warnings about data that will be lost, and about names that clients can read in the current code but that the new code
-        removes. Each includes the file, the line and a suggested fix.
+        """Warnings about data that will be lost, and about names in the view that clients can read now but that the new code removes.
+        Each warning includes the file, the line and a suggested fix.
         """
 
     def __init__(
@@ -2866,7 +2893,7 @@ class RollbackSpaceRequest(_message.Message):
     space: _builtins.str
     """The name of the space."""
     keep_fields: _builtins.bool
-    """Whether to skip a rollback that would make documents lose fields."""
+    """If true, the call changes nothing when the rollback would remove fields from documents, and the response sets `held_back`."""
     def __init__(
         self,
         *,
@@ -2892,8 +2919,8 @@ class RollbackSpaceResponse(_message.Message):
     FIELDS_DROPPED_FIELD_NUMBER: _builtins.int
     HELD_BACK_FIELD_NUMBER: _builtins.int
     returns: _builtins.bool
-    """Whether documents that run the withdrawn code revert the next time they are used. If false, they keep that code until a later
-    deployment.
+    """Whether documents that run the withdrawn code revert to the previous code the next time they are used. If false, they keep
+    the withdrawn code until a later deployment.
     """
     held_back: _builtins.bool
     """Whether the rollback was skipped because documents would lose `fields_dropped` and the request set `keep_fields`."""
@@ -3033,9 +3060,11 @@ class FundSpaceRequest(_message.Message):
     unchanged.
     """
     unlimited: _builtins.bool
-    """Whether the space may exceed its balance. Every call sets this, so a call that leaves it false enforces the balance again."""
+    """Whether the space may exceed its balance. Every call overwrites the previous value, so a call that leaves this field false
+    makes the cluster enforce the balance again.
+    """
     reason: _builtins.str
-    """The reason, which is recorded with the payment."""
+    """The reason, which is recorded in `Balance.payments`."""
     def __init__(
         self,
         *,
@@ -3093,8 +3122,8 @@ class Balance(_message.Message):
     paid: _builtins.int
     """The total number of steps ever added."""
     left: _builtins.int
-    """The remaining steps. Nodes draw steps from the balance in advance, and those steps are not included. Negative if the nodes
-    have used more steps than the balance had.
+    """The remaining steps. Each node withdraws steps from the balance before it uses them, so this number excludes steps that are
+    withdrawn but still unused. Negative if the nodes have used more steps than the balance had.
     """
     daily: _builtins.int
     """The daily allowance: the balance is topped up to this value at the start of each day (UTC)."""
@@ -3425,7 +3454,7 @@ class ListSpacesRequest(_message.Message):
 
     WITH_EXPOSURES_FIELD_NUMBER: _builtins.int
     with_exposures: _builtins.bool
-    """Whether to populate `ListSpacesResponse.exposures`. To do so, the node may have to compile code that older releases
+    """Whether to populate `ListSpacesResponse.exposures`. To populate it, the node may have to compile code that older releases
     deployed.
     """
     def __init__(
@@ -3482,7 +3511,7 @@ class Exposure(_message.Message):
     space: _builtins.str
     """The name of the space."""
     what: _builtins.str
-    """A description of the declaration, such as a policy, that is not enforced in the deployed code."""
+    """A description of a declaration in the deployed code, such as a policy, that the cluster does not enforce."""
     def __init__(
         self,
         *,
@@ -3567,11 +3596,13 @@ class GetSpaceResponse(_message.Message):
 
     @_builtins.property
     def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___DocumentsOnCode]:
-        """Document counts per bundle, for the in-memory documents in the shards that the serving node leads."""
+        """The number of documents that run each bundle. Only documents that are in memory, in the shards that the serving node leads,
+        are counted.
+        """
 
     @_builtins.property
     def failed_upgrades(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailedUpgrade]:
-        """The documents counted in `documents` whose latest upgrade failed. At most 100."""
+        """Among the documents that are counted in `documents`, up to 100 whose latest upgrade failed."""
 
     def __init__(
         self,
@@ -3697,7 +3728,7 @@ class GetBundleRequest(_message.Message):
 
     CODE_HASH_FIELD_NUMBER: _builtins.int
     code_hash: _builtins.bytes
-    """The hash of the bundle, as found in a space or in a history command."""
+    """The hash of the bundle, as in `Space.code_hash` or `HistoryCommand.code_hash`."""
     def __init__(
         self,
         *,
@@ -3856,8 +3887,8 @@ class ReadHistoryRequest(_message.Message):
     limit: _builtins.int
     """The maximum number of commands to return, from 1 to 1000. 0 means 100."""
     with_record: _builtins.bool
-    """Whether to return `ReadHistoryResponse.record`, a checkpoint with the document's entire state. Set it when you read from the
-    earliest retained index in order to replay the history.
+    """Whether to return `ReadHistoryResponse.record`, a checkpoint with the document's entire state. To replay a history, set
+    this field in the request that reads from the earliest retained index.
     """
     archived: _builtins.bool
     """Whether to fall back to the archive for older commands that the node no longer has. A page can then be shorter than `limit`,
@@ -3900,8 +3931,9 @@ class ReadHistoryResponse(_message.Message):
     earliest_index: _builtins.int
     """The earliest retained index."""
     record: _builtins.bytes
-    """A checkpoint from near the start of the retained history, on which the later commands can be replayed. Empty if the history
-    is retained from the document's creation, or if the request is not for the earliest retained epoch.
+    """A checkpoint from near the start of the retained history. A replay starts from this checkpoint and applies the later
+    commands. Empty if the history reaches back to the document's creation, or if the request is not for the earliest retained
+    epoch.
     """
     archive_trouble: _builtins.str
     """The error that prevented reading the archive, in which case the response contains only the node's own history. Empty if the
@@ -3976,8 +4008,8 @@ class HistoryCommand(_message.Message):
     code_hash: _builtins.bytes
     """The hash of the bundle that executed the command."""
     seed: _builtins.bytes
-    """The seed for the command's random numbers and generated IDs. With it, the command can be replayed anywhere with the same
-    outcome.
+    """The seed for the command's random numbers and generated IDs. With the seed, the command can be replayed anywhere with the
+    same outcome.
     """
     steps_max: _builtins.int
     """The space's step limit when the command ran, or 0 for the default."""
@@ -4068,13 +4100,15 @@ class InspectDocumentResponse(_message.Message):
     exists: _builtins.bool
     """Whether this node's replica knows the document. This is also true for a deleted document."""
     record_hash: _builtins.bytes
-    """The BLAKE2b-256 digest of the checkpoint's canonical encoding. It is equal on all replicas at the same position."""
+    """The BLAKE2b-256 digest of the checkpoint's canonical encoding. All replicas that have the document at the same position
+    return the same digest.
+    """
     chain: _builtins.bytes
     """The document's hash chain: a running hash over its commands' results, which replicas compare to detect divergence."""
     dirty: _builtins.bool
     """Whether the in-memory state is newer than the checkpoint on disk."""
     applied_raft_index: _builtins.int
-    """The Raft index through which the document has been applied."""
+    """The index of the last Raft entry that the document's state reflects."""
     code_hash: _builtins.bytes
     """The hash of the bundle that the document runs."""
     state_bytes: _builtins.int
@@ -4082,7 +4116,7 @@ class InspectDocumentResponse(_message.Message):
     sessions: _builtins.int
     """The number of sessions in the document's deduplication table."""
     deleted: _builtins.bool
-    """Whether the key has a tombstone."""
+    """Whether the document has been deleted, so that only a tombstone remains."""
     frozen: _builtins.bool
     """Whether the document is frozen and awaits repair."""
     shard_id: _builtins.int
@@ -4135,7 +4169,7 @@ class ThawDocumentRequest(_message.Message):
     record: _builtins.bytes
     """That replica's checkpoint, as returned by InspectDocument."""
     epoch: _builtins.int
-    """The epoch in which the document continues. It must be later than the epoch on every replica."""
+    """The epoch in which the document continues. It must be higher than the document's current epoch on every replica."""
     reason: _builtins.str
     """The reason, which is recorded in the history. 1 to 1024 bytes."""
     @_builtins.property
@@ -4198,7 +4232,9 @@ class ForkDocumentRequest(_message.Message):
     source: _builtins.str
     """The source document as `space/key`, which is recorded in the history."""
     seen_by: _builtins.str
-    """If `state` contains only what one principal could see, that principal, as `agent@authority`. Empty if the state is complete."""
+    """If `state` is limited to the data that one principal could see, this field names that principal, as `agent@authority`.
+    Empty if the state is complete.
+    """
     code_hash: _builtins.bytes
     """The hash of the bundle that the source ran at `position`."""
     state: _builtins.bytes
@@ -4209,7 +4245,9 @@ class ForkDocumentRequest(_message.Message):
 
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
-        """The position in the source's history. The new document's index continues from it."""
+        """The position in the source document's history at which `state` was taken. The index of the new document's position
+        continues from this position.
+        """
 
     def __init__(
         self,
@@ -4297,18 +4335,18 @@ class EraseDocumentResponse(_message.Message):
     ARCHIVE_KEEPS_FIELD_NUMBER: _builtins.int
     ARCHIVE_KEEPS_VERSIONS_FIELD_NUMBER: _builtins.int
     disks_clear_ms: _builtins.int
-    """The time by which the data is also gone from the nodes' logs and files, in Unix milliseconds. A node that is down keeps the
-    data until it restarts.
+    """The time by which the erased data is also removed from the nodes' Raft logs and files, in Unix milliseconds. A node that is
+    down keeps the data until it restarts.
     """
     archive_clear_ms: _builtins.int
-    """The time by which the data is gone from the archive. Even before that time, a restore omits the erased data. 0 if there is
-    no archive or its retention is unlimited.
+    """The time by which the erased data is removed from the archive, in Unix milliseconds. Even before that time, a restore omits
+    the erased data. 0 if there is no archive, or if the archive's retention is unlimited.
     """
     archive_keeps: _builtins.bool
     """Whether the archive's retention is unlimited (see the setting `archive_days`)."""
     archive_keeps_versions: _builtins.bool
-    """Whether the archive's store retains deleted objects as noncurrent versions. If so, `archive_clear_ms` is the time of
-    deletion, and the bucket's lifecycle rule determines how long the versions remain after it.
+    """Whether the archive's store retains deleted objects as noncurrent versions. If so, `archive_clear_ms` is the time at which
+    the objects are deleted, and the bucket's lifecycle rule determines how much longer their noncurrent versions remain.
     """
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
@@ -4344,7 +4382,8 @@ class RepairDocumentRequest(_message.Message):
     THAW_FIELD_NUMBER: _builtins.int
     patch: _builtins.bytes
     """A JSON Patch (RFC 6902) of at most 1000 operations: `add`, `replace`, `remove`, `test`, or `splice` for text. Each path
-    starts with a declared field, which may be private. Values have the same format as in views.
+    starts with the name of a field that the document's class declares. Private fields are allowed. Values have the same format
+    as in views.
     """
     reason: _builtins.str
     """The reason, which is recorded in the history. 1 to 1024 bytes."""
@@ -4432,8 +4471,8 @@ class ListHaltedResponse(_message.Message):
 
     @_builtins.property
     def frozen(self) -> _containers.RepeatedCompositeFieldContainer[_documents_pb2.Document]:
-        """Up to 100 frozen documents in the shards that this node leads. The list covers documents whose commands were repeatedly
-        aborted, and documents with an isolated command.
+        """Up to 100 frozen documents in the shards that this node leads. The list covers documents that are frozen because their
+        commands were repeatedly aborted or one of their commands was isolated.
         """
 
     def __init__(
@@ -4452,7 +4491,7 @@ Global___ListHaltedResponse: _TypeAlias = ListHaltedResponse  # noqa: Y015
 
 @_typing.final
 class Halted(_message.Message):
-    """A replica that has stopped applying its log."""
+    """A fault that stops a replica or a document from making progress. Usually, a replica has stopped applying its log."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -4476,17 +4515,19 @@ class Halted(_message.Message):
     kind: _builtins.str
     """The kind of halt, which determines the remedy. Empty before release 0.4.
 
-    For a halt at a command: `asking` (the node is querying the other replicas), `rebuilding` (the replica is being rebuilt from
-    one that applied the command), `command` (an operator must isolate the command), `isolating` (isolation is in progress),
-    `quorum` (too few voters are available to isolate it) or `system` (the command is in shard 0).
+    These kinds mean that the replica halted at a command. `asking`: the node is checking whether other replicas have applied
+    the command. `rebuilding`: the replica is being rebuilt from one that has applied the command. `command`: an operator must
+    isolate the command. `isolating`: the command is being isolated. `quorum`: too few voters are available to isolate the
+    command. `system`: the command is in the system shard, where it cannot be isolated.
 
-    For other halts: `code` (this node cannot run the bundle), `log` (the log violates Raft's guarantees), `failed` (an internal
-    error), `damaged` (checkpoints are corrupt), `diverged` (a document differs from the other replicas), `stalled` (the replica
-    is waiting for something that it needs, such as code), `lost` (the replica has lost its log), `lagging` (a follower is not
-    accepting entries) or `split` (a split is waiting for a parked document). `parked` means that the replica continues and only
-    one document waits: a command of that document was interrupted, and cannot be aborted yet because another node may have
-    acknowledged it. `only_voter` means that the shard's only voter has lost its log, so the shard must be recovered.
-    `only_copy` means that the only voter's documents are corrupt, so no leader can rebuild them.
+    The other kinds are as follows. `code`: this node cannot run a document's bundle. `log`: the log violates Raft's
+    guarantees. `failed`: an internal error occurred. `damaged`: checkpoints are corrupt. `diverged`: this replica's copy of a
+    document differs from the other replicas' copies. `stalled`: the replica is waiting for data that it needs, such as a
+    bundle. `lost`: the replica has lost its log. `lagging`: a follower is not accepting entries. `split`: a split is waiting
+    for a parked document. `parked`: one document waits while the rest of the replica continues. A command of that document was
+    interrupted, and cannot be aborted yet because another node may have acknowledged the command. `only_voter`: the shard's
+    only voter has lost its log, so the shard needs a quorum recovery. `only_copy`: the shard's only voter has corrupt
+    checkpoints, and there is no other voter to rebuild them from.
     """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
@@ -4583,8 +4624,8 @@ class Divergence(_message.Message):
     channel: _builtins.str
     """The handler of that command."""
     field: _builtins.str
-    """The path of the first field in which the states differ, such as `board/3/owner`. A caller who is neither an operator nor the
-    space's owner receives only the first component. Empty if the states are equal.
+    """The path of the first field in which the states differ, such as `board/3/owner`. A caller who is neither an operator nor
+    the space's owner receives only the first component of the path. Empty if the states are equal.
     """
     leader: _builtins.str
     """The shard's leader when the divergence was detected."""
@@ -4595,12 +4636,12 @@ class Divergence(_message.Message):
     remedy: Global___Remedy.ValueType
     """The resolution status."""
     found_at_ms: _builtins.int
-    """The shard's time when the divergence was detected, in Unix milliseconds."""
+    """The shard's document time when the divergence was detected, in Unix milliseconds."""
     node_id: _builtins.str
     """The node that served the request."""
     next_epoch: _builtins.int
-    """The epoch in which the document continued after the resolution. 0 until then, or if a node of release 0.3 resolved the
-    divergence.
+    """The epoch in which the document continued after the resolution. 0 if the divergence is unresolved, or if a node of release
+    0.3 resolved the divergence.
     """
     @_builtins.property
     def document(self) -> _documents_pb2.Document:
@@ -4608,14 +4649,14 @@ class Divergence(_message.Message):
 
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
-        """The position of the first command after which the replicas differ. The index is 0 if that command is older than the commands
-        that the replicas compared.
+        """The position of the first command after which the replicas differ. The replicas compare only their recent commands. If they
+        already differed before those commands, the index of this position is 0.
         """
 
     @_builtins.property
     def differs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The parts that differ: `code` (the command's outcome), `answer` (its result), `state`, `position`, `sessions` (the
-        deduplication table) or `frozen`. The list contains `history` instead if later commands made all of these equal again.
+        deduplication table) or `frozen`. If later commands made all of these parts equal again, the list contains only `history`.
         """
 
     @_builtins.property
@@ -4702,8 +4743,9 @@ class PoisonCommandRequest(_message.Message):
     cause: _builtins.str
     """The reason, which is recorded for auditing."""
     unsafe: _builtins.bool
-    """If true, the command is isolated even if a replica may have applied it. The document's epoch then increases, and
-    acknowledged commands may be lost. If false, the call fails with ISOLATION_UNSAFE in that case.
+    """Whether to isolate the command even if a replica may already have applied it. Such an isolation increases the document's
+    epoch, and acknowledged commands may be lost. If this field is false and a replica may have applied the command, the call
+    fails with ISOLATION_UNSAFE.
     """
     def __init__(
         self,
@@ -4903,9 +4945,11 @@ class ExplainPlacementResponse(_message.Message):
     automatic: _builtins.bool
     """Whether automatic replica placement is enabled on the leader of shard 0."""
     settled: _builtins.bool
-    """Whether every replica is known to be in its desired place: no shard is moving, waiting, blocked or unknown."""
+    """Whether every replica is known to be in its desired place. This is true if no move or rebalancing is pending, `standstill`
+    is empty, and `shards` lists only shards whose state is `busy`.
+    """
     standstill: _builtins.str
-    """The reason why all moves are suspended. Empty if they are not."""
+    """The reason why all replica moves are suspended. Empty if moves are not suspended."""
     frozen: _builtins.bool
     """Whether an operator has paused placement for all shards."""
     moves_running: _builtins.int
@@ -4971,15 +5015,16 @@ class ShardPlacement(_message.Message):
     shard_id: _builtins.int
     """The shard ID."""
     state: _builtins.str
-    """The status: `moving`, `dividing` (being split), `waiting` (will move later without an operator), `blocked` (needs an
-    operator), `busy` (placed correctly but overloaded), `frozen` (paused by an operator) or `unknown` (no report received).
+    """The status: `moving`, `dividing` (being split), `waiting` (a replica will be moved later, automatically), `blocked` (needs
+    an operator), `busy` (placed correctly but overloaded), `frozen` (paused by an operator) or `unknown` (the shard has not
+    reported its status).
     """
     why: _builtins.str
     """A human-readable description of the current action or wait, and its cause."""
     moving_ms: _builtins.int
     """The elapsed time of the current move. Unset if there is none."""
     lag_entries: _builtins.int
-    """The last reported number of entries by which the new replica is behind. Unset if there is no new replica."""
+    """The last reported number of entries by which the new replica is behind the leader. Unset if there is no new replica."""
     def __init__(
         self,
         *,
@@ -5021,8 +5066,8 @@ class NodePlacement(_message.Message):
     leads: _builtins.int
     """The number of shards that the node leads."""
     why: _builtins.str
-    """A human-readable note, such as the work that remains before the node can be removed, or that it appears to be dead. May be
-    empty.
+    """A human-readable note, which says, for example, that the node appears to be dead, or what remains to be done before the
+    node can be removed. May be empty.
     """
     def __init__(
         self,
@@ -5269,7 +5314,7 @@ class ArchiveQuestion(_message.Message):
     """The ID that is stored in the archive. Empty if there is none."""
     @_builtins.property
     def ends(self) -> _containers.RepeatedCompositeFieldContainer[Global___ArchivedEnd]:
-        """For each shard, the last entry that the archive has in the timeline of this node's replica."""
+        """For each shard, the last archived entry. Only the timeline that this node's replica is on is considered."""
 
     def __init__(
         self,
@@ -5325,7 +5370,7 @@ class ArchiveEvidence(_message.Message):
     shipped: _builtins.bool
     """Whether a replica on this node has recorded that part of its log was uploaded to this archive."""
     refuted: _builtins.bool
-    """Whether a replica on this node has found that this archive conflicts with its own log."""
+    """Whether a replica on this node has found that this archive conflicts with the replica's log."""
     knows_other_history: _builtins.bool
     """Whether a replica on this node has found such a conflict in any archive."""
     @_builtins.property
@@ -5334,7 +5379,7 @@ class ArchiveEvidence(_message.Message):
 
     @_builtins.property
     def logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___LogEvidence]:
-        """Sample log entries of the shards in the request."""
+        """Samples of this node's logs, for the shards in `ArchiveQuestion.ends`."""
 
     def __init__(
         self,
@@ -5521,7 +5566,9 @@ class SurveyReplicasResponse(_message.Message):
 
     @_builtins.property
     def agreed(self) -> _containers.RepeatedCompositeFieldContainer[Global___Continuation]:
-        """For each shard, the latest recovery plan that this node has accepted since it last fenced a node. Empty before release 0.4."""
+        """For each shard, the latest recovery plan that this node has accepted since it last fenced another node. Empty before
+        release 0.4.
+        """
 
     @_builtins.property
     def other_copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___SurvivingReplica]:
@@ -5592,7 +5639,9 @@ class VerifyReplicaResponse(_message.Message):
     PROBLEM_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
     problem: _builtins.str
-    """A description of the corruption that was found, or of the replica's absence. Empty if this chunk is intact."""
+    """A description of the problem: either the check found corruption, or the node has no such replica. Empty if the part that
+    this call checked is intact.
+    """
     after: _builtins.bytes
     """The cursor for the next call. Empty when the check is complete or has found a problem."""
     def __init__(
@@ -5611,7 +5660,9 @@ Global___VerifyReplicaResponse: _TypeAlias = VerifyReplicaResponse  # noqa: Y015
 
 @_typing.final
 class Ceilings(_message.Message):
-    """The highest IDs and versions that a node has seen in any shard. A recovery continues with higher values."""
+    """The highest IDs and versions that a node has seen in any shard. A quorum recovery assigns only higher values, so that none is
+    reused.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -5655,7 +5706,9 @@ class Cession(_message.Message):
     child: _builtins.int
     """The shard that owns the range."""
     creates: _builtins.bool
-    """Whether that shard is created from the replica's documents in the range. If false, those documents are deleted."""
+    """Whether the recovery creates the shard `child` from the replica's documents in the range. If false, `child` has a better
+    source, and the replica's documents in the range are deleted.
+    """
     def __init__(
         self,
         *,
@@ -5685,7 +5738,9 @@ class ShardStart(_message.Message):
     start: _builtins.int
     """The first key hash of the shard."""
     reported: _builtins.bool
-    """Whether the shard is in the shard map. If false, its split has not yet been reported to the system shard."""
+    """Whether the shard is in the shard map. If false, the split that created the shard has not yet been reported to the system
+    shard.
+    """
     def __init__(
         self,
         *,
@@ -5755,14 +5810,14 @@ class SurvivingReplica(_message.Message):
     silent: _builtins.bool
     """Whether the replica has stopped voting until its node restarts."""
     halted_at: _builtins.int
-    """The index of the entry at which a command halted the replica, if that is its only fault. Otherwise 0."""
+    """If the replica's only fault is that a command halted it, the index of the entry that contains the command. Otherwise 0."""
     electing: _builtins.bool
     """Whether the replica is the only voter and is about to become leader."""
     applied_index: _builtins.int
     """The index of the last entry applied to the replica's state."""
     saved_index: _builtins.int
-    """A log index that at least one of the replica's checkpoints has reached. If checkpoints are ahead of the replica's log, this
-    is the highest index that any of them has reached.
+    """The index of a log entry that at least one of the replica's checkpoints reflects. If any checkpoint reflects entries beyond
+    the end of the replica's log, this is the highest index that a checkpoint reflects.
     """
     detached: _builtins.bool
     """Whether the replica counts toward no quorum, because it has lost its log, is a reserve, or has no configuration yet."""
@@ -5775,8 +5830,8 @@ class SurvivingReplica(_message.Message):
     loaded: _builtins.bool
     """Whether an unfinished recovery loaded the replica from the archive or from a reserve."""
     stopped: _builtins.bool
-    """Whether the replica is stopped, because it is a reserve or has lost its log. Its data then no longer changes, so a recovery
-    can copy any hash range from it.
+    """Whether the replica is stopped, because it is a reserve or has lost its log. The data of a stopped replica does not change,
+    so a recovery can copy any hash range from that replica.
     """
     lacks_history: _builtins.bool
     """Whether the replica has yet to receive part of its documents' histories."""
@@ -5790,12 +5845,12 @@ class SurvivingReplica(_message.Message):
 
     @_builtins.property
     def splits(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoggedSplit]:
-        """The splits in the replica's log that it has not applied."""
+        """The splits that are in the replica's log but that the replica has not applied."""
 
     @_builtins.property
     def outvoted(self) -> _containers.RepeatedCompositeFieldContainer[Global___DocumentEntry]:
-        """The documents in which the replica diverged from the majority and is not known to be repaired, each with the entry at which
-        it diverged.
+        """The documents whose copy on this replica diverged from the majority and is not known to have been repaired. Each item
+        includes the entry at which the copy diverged.
         """
 
     def __init__(
@@ -5872,7 +5927,7 @@ class LoggedSplit(_message.Message):
     at: _builtins.int
     """The first key hash that moves to the new shard."""
     index: _builtins.int
-    """A log index after which no entry has commands for the moved hashes."""
+    """A log index after which the log has no commands for the key hashes that move to the new shard."""
     def __init__(
         self,
         *,
@@ -5927,7 +5982,7 @@ class BarNodesRequest(_message.Message):
     has_plan: _builtins.bool
     """Whether `continuations` contains the complete plan. CLIs and gateways before release 0.4 send neither this field nor
     `continuations`. Those releases cannot plan for a replica with an incomplete log, so a node that has such a replica rejects
-    their call with INVALID_REQUEST.
+    the call with INVALID_REQUEST if this field is false.
     """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -5935,8 +5990,9 @@ class BarNodesRequest(_message.Message):
 
     @_builtins.property
     def continuations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Continuation]:
-        """The recovery plan for the shards that have lost their quorum. The node rejects the call with STALE_CONFIGURATION if it has
-        more recent data than the plan keeps, unless the plan lists the node in `forfeited`.
+        """The recovery plan for the shards that have lost their quorum. If the node has more recent data for a shard than the source
+        that the plan chose, the node rejects the call with STALE_CONFIGURATION. To discard that data deliberately, list the node
+        in `Continuation.forfeited`.
         """
 
     def __init__(
@@ -5956,8 +6012,8 @@ Global___BarNodesRequest: _TypeAlias = BarNodesRequest  # noqa: Y015
 
 @_typing.final
 class Continuation(_message.Message):
-    """One shard's part of a recovery plan: the log from which the shard continues. Each node compares it with its own copies of the
-    shard.
+    """One shard's part of a recovery plan: the log from which the shard continues. Each node compares that log with its own copies
+    of the shard, to check that the plan discards no newer data.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -5977,16 +6033,18 @@ class Continuation(_message.Message):
     hash_end: _builtins.int
     """The end of the shard's hash range, exclusive."""
     log_begin: _builtins.int
-    """The start of the hash range of the shard whose log is kept. That is either this shard or a shard from which it was split."""
+    """The start of the hash range of the shard that wrote the chosen log. That shard is either the one being recovered or one of
+    its ancestors by splitting.
+    """
     line: _builtins.int
-    """The timeline of that log. See `SurvivingReplica.line`."""
+    """The timeline of the chosen log. See `SurvivingReplica.line`."""
     last_term: _builtins.int
-    """The term of the last entry in that log."""
+    """The term of the last entry in the chosen log."""
     last_index: _builtins.int
-    """The highest index in that log or in the checkpoints that belong to it."""
+    """The highest index that the chosen log contains, or that the checkpoints stored with that log reflect."""
     @_builtins.property
     def forfeited(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The nodes whose replicas have more recent data, which the operator has agreed to discard."""
+        """The nodes whose replicas have more recent data than the chosen log. The operator has agreed to discard that data."""
 
     def __init__(
         self,
@@ -6046,7 +6104,7 @@ class ShardRecovery(_message.Message):
     source: _builtins.str
     """The node that hosts the source replica."""
     replica_id: _builtins.int
-    """The replica's ID after the recovery."""
+    """The source replica's ID after the recovery."""
     term: _builtins.int
     """The term of the entry that makes the replica the only voter."""
     last_term: _builtins.int
@@ -6063,7 +6121,9 @@ class ShardRecovery(_message.Message):
 
     @_builtins.property
     def cessions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Cession]:
-        """The hash ranges that the replica holds beyond the range of the recovered shard, highest first."""
+        """The hash ranges that the source replica holds but must give up, because they lie beyond the range of the recovered shard.
+        The range with the highest hashes comes first.
+        """
 
     def __init__(
         self,
@@ -6103,12 +6163,12 @@ class RecordRecoveryRequest(_message.Message):
     reason: _builtins.str
     """The reason, which is recorded with the recovery. 1 to 1000 characters."""
     next_shard_id: _builtins.int
-    """The lowest ID that a future shard may get, so that no ID that the lost nodes assigned is reused. 0 leaves the next ID
-    unchanged.
+    """The lowest ID that a future shard may get. It prevents the reuse of shard IDs that the lost nodes may have assigned. 0
+    leaves the next ID unchanged.
     """
     version: _builtins.int
-    """A lower bound for future versions of the cluster metadata, so that no version that the lost nodes used is reused. If set,
-    the cluster rejects nodes of releases before 0.4 from then on.
+    """A lower bound for future versions of the cluster metadata. It prevents the reuse of versions that the lost nodes may have
+    assigned. If this field is set, the cluster rejects nodes of releases before 0.4 from then on.
     """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -6171,7 +6231,7 @@ class InstallCodeRequest(_message.Message):
     PART_FIELD_NUMBER: _builtins.int
     EARLIER_PARTS_FIELD_NUMBER: _builtins.int
     part: _builtins.bytes
-    """The whole bundle or its next chunk. The node stores it under its hash."""
+    """The whole bundle or its next chunk. The node stores these bytes under their hash."""
     @_builtins.property
     def earlier_parts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """In the last call for a chunked bundle, the hashes of the earlier chunks, in order."""
@@ -6209,8 +6269,8 @@ Global___InstallCodeResponse: _TypeAlias = InstallCodeResponse  # noqa: Y015
 
 @_typing.final
 class InstallArchivedRequest(_message.Message):
-    """Request message for `AdminService.InstallArchived`. A base backup is sent in several calls, and the replica keeps its previous
-    state until the last one.
+    """Request message for `AdminService.InstallArchived`. A base backup is sent in several calls, and the replica keeps its
+    previous state until the last call.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -6231,9 +6291,10 @@ class InstallArchivedRequest(_message.Message):
     first: _builtins.bool
     """Whether this is the first call. If true, the node discards the checkpoints from earlier calls."""
     reserve_of: _builtins.int
-    """If nonzero, the ID of a shard of which the node has a stopped replica. The node then ignores `records`, and copies the next
-    checkpoints from that replica. After it has copied the last ones, it installs all of them, together with the later entries
-    in that replica's log.
+    """To load the shard from a stopped replica on this node instead of from the archive, the shard ID of that stopped replica.
+    Otherwise 0. If this field is set, the node ignores `records`, and each call copies the next batch of checkpoints from the
+    stopped replica. After the last batch, the node installs all copied checkpoints, together with the entries that follow them
+    in the stopped replica's log.
     """
     after: _builtins.bytes
     """The `after` value of the previous response, if `reserve_of` is set. Empty in the first such call."""
@@ -6243,7 +6304,7 @@ class InstallArchivedRequest(_message.Message):
 
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___ArchivedRecord]:
-        """The next checkpoints, sorted by name."""
+        """The next batch of the base backup's checkpoints, sorted by name."""
 
     @_builtins.property
     def base(self) -> Global___ArchivedBase:
@@ -6252,7 +6313,7 @@ class InstallArchivedRequest(_message.Message):
     @_builtins.property
     def continuation(self) -> Global___Continuation:
         """The log from which the shard continues: the base backup and the entries that follow it. The node rejects the call with
-        STALE_CONFIGURATION if it has more recent data than that log.
+        STALE_CONFIGURATION if its own data is more recent than that log.
         """
 
     def __init__(
@@ -6316,15 +6377,17 @@ class ArchivedBase(_message.Message):
     LINES_FIELD_NUMBER: _builtins.int
     STAGED_FIELD_NUMBER: _builtins.int
     index: _builtins.int
-    """The log index that every checkpoint in the base backup has reached."""
+    """The index of the last log entry that every checkpoint in the base backup reflects."""
     term: _builtins.int
     """The term of that entry."""
     through: _builtins.int
-    """The highest log index that any of the checkpoints may have reached."""
+    """The highest log index that any of the checkpoints may reflect."""
     time_ms: _builtins.int
-    """The shard's time, in Unix milliseconds."""
+    """The shard's document time at the entry `through`, in Unix milliseconds."""
     staged: _builtins.int
-    """The number of staged entries that follow the base backup and are installed with it. See `AppendArchivedRequest.staged`."""
+    """The number of log entries after the base backup that were sent in advance, and that the node installs together with the
+    base backup. See `AppendArchivedRequest.staged`.
+    """
     @_builtins.property
     def forks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The log indexes of the shard's earlier recoveries."""
@@ -6393,13 +6456,13 @@ class AppendArchivedRequest(_message.Message):
     recovered: _builtins.int
     """The log index of the shard's last recovery before these entries, or 0 if there was none."""
     first_index: _builtins.int
-    """The index of the first entry. The replica's log must reach at least the preceding entry. It may already contain these
-    entries.
+    """The index of the first entry. The replica's log must reach at least the preceding entry. The log may already contain the
+    entries of this request.
     """
     term: _builtins.int
     """The term of the entries."""
     line: _builtins.int
-    """If the first entry records an earlier recovery, the timeline that this recovery started. Otherwise 0."""
+    """If the first entry records an earlier recovery, the timeline that the earlier recovery started. Otherwise 0."""
     staged: _builtins.bool
     """Whether the entries follow a base backup that is not yet installed. The node keeps them in memory until the base backup is
     installed.
@@ -6560,7 +6623,7 @@ class Recovery(_message.Message):
 
     @_builtins.property
     def shards(self) -> _containers.RepeatedCompositeFieldContainer[Global___ShardRecovery]:
-        """The recovered shards, with their sources. Terms are not retained."""
+        """The recovered shards, with their sources. The record omits the Raft terms."""
 
     @_builtins.property
     def dead(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -6606,8 +6669,8 @@ class AddAuthorityRequest(_message.Message):
     """The reason, which is recorded in the access change log."""
     issuer: _builtins.str
     """The OpenID Connect issuer that signs the users' tokens, exactly as it appears in the tokens. Empty if the cluster signs
-    them. Repeating the call with the same issuer updates the authority with the fields below. A name can never be reassigned to
-    another issuer.
+    them. Repeating the call with the same issuer updates the authority with the fields below. An authority's name can never be
+    reassigned to another issuer.
     """
     audience: _builtins.str
     """The audience (`aud` claim) that the tokens must have."""
@@ -6629,7 +6692,9 @@ class AddAuthorityRequest(_message.Message):
 
     @_builtins.property
     def reach(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The origins, other than the issuer, to which these pages may connect, such as `https://api.login.example`."""
+        """The origins, other than the issuer, to which web pages served from `spaces` may connect, such as
+        `https://api.login.example`.
+        """
 
     def __init__(
         self,
@@ -6684,7 +6749,7 @@ class RemoveAuthorityRequest(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
     name: _builtins.str
-    """The name of the authority. It can be reused only with the same issuer."""
+    """The name of the authority. The name can be registered again later, but only with the same issuer."""
     reason: _builtins.str
     """The reason, which is recorded in the access change log."""
     def __init__(
@@ -6766,7 +6831,7 @@ class CreateTokenResponse(_message.Message):
     GATEWAY_ADDRESSES_FIELD_NUMBER: _builtins.int
     AUTHORITY_FIELD_NUMBER: _builtins.int
     token: _builtins.str
-    """The bearer token. Any client that has it can act as the principal."""
+    """The bearer token. Any client that has the token can act as the principal."""
     expires_at_ms: _builtins.int
     """The expiration time, in Unix milliseconds."""
     authority: _builtins.str
@@ -7206,7 +7271,7 @@ class CreateInvitationResponse(_message.Message):
     EXPIRES_AT_MS_FIELD_NUMBER: _builtins.int
     PEER_ADDRESSES_FIELD_NUMBER: _builtins.int
     invitation: _builtins.str
-    """The join token that the new node presents. Any process that has it can join the cluster as a node."""
+    """The join token that the new node presents. Any process that has the token can join the cluster as a node."""
     expires_at_ms: _builtins.int
     """The expiration time, in Unix milliseconds."""
     @_builtins.property
@@ -7271,7 +7336,9 @@ class RotateSecretsResponse(_message.Message):
     """The time until which existing client credentials remain valid, in Unix milliseconds. 0 if the request set `stolen`."""
     @_builtins.property
     def nodes_lacking(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The nodes that have not received the new secrets yet, usually because they are down. They receive them when they reconnect."""
+        """The nodes that have not received the new secrets yet, usually because they are down. Each of these nodes receives the
+        secrets when it reconnects.
+        """
 
     def __init__(
         self,
@@ -7324,10 +7391,12 @@ class DistrustNodeResponse(_message.Message):
     NODES_LACKING_FIELD_NUMBER: _builtins.int
     RECENT_FIELD_NUMBER: _builtins.int
     changed: _builtins.bool
-    """False if the node was already distrusted and its secrets have already been replaced."""
+    """False if an earlier call already fenced the node and rotated the secrets that the node knew."""
     @_builtins.property
     def nodes_lacking(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The nodes that have not received the new secrets yet, usually because they are down. They receive them when they reconnect."""
+        """The nodes that have not received the new secrets yet, usually because they are down. Each of these nodes receives the
+        secrets when it reconnects.
+        """
 
     @_builtins.property
     def recent(self) -> _containers.RepeatedCompositeFieldContainer[Global___AccessChange]:

@@ -351,34 +351,36 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetDiagnostics(self, request, context):
-        """Returns this node's part of a support bundle: its settings, recent log lines and errors. The response contains no secrets and
-        no document contents.
+        """Returns this node's part of the output of `moot support bundle`: the node's settings, recent log lines and errors. The
+        response contains no secrets and no document contents.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetCounters(self, request, context):
-        """Returns the node's cumulative counters since it started. To compute a rate, subtract two responses. Node-local.
+        """Returns the serving node's counters, which accumulate from the start of its process. To compute a rate, call the method
+        twice and divide the difference by the elapsed time. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExplainNode(self, request, context):
-        """Explains why the serving node considers another node alive, suspect or dead: which nodes suspected it, when, and which
-        network paths reach it. Each node runs its own failure detector, so query every node to compare the results. Returns
-        NOT_FOUND (reason UNKNOWN_NODE) if the serving node has never seen the node in the request.
+        """Explains why the serving node considers another node alive, suspect or dead: which nodes suspected the other node, when
+        they did, and which network paths reach it. Each node runs its own failure detector, so query every node to compare the
+        results. Returns NOT_FOUND (reason UNKNOWN_NODE) if the serving node has never seen the node that the request names.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ChangeStanding(self, request, context):
-        """Sets the membership state of a node. If a shard depends on the node, for example for its quorum, nothing changes and the
-        response lists that shard as a blocker. A decommissioning node is removed permanently as soon as it has no replicas. Returns
-        NOT_FOUND (reason UNKNOWN_NODE), FAILED_PRECONDITION (reason NODE_REMOVED), or ABORTED (reason STALE_REGISTRY) if the
-        membership changed concurrently. Retry after ABORTED.
+        """Sets the membership state of a node. If a shard cannot do without the node, for example because the shard would lose its
+        quorum, nothing changes and the response lists that shard in `blockers`. A decommissioning node is removed permanently as
+        soon as it has no replicas. Returns NOT_FOUND (reason UNKNOWN_NODE) if the node does not exist, or FAILED_PRECONDITION
+        (reason NODE_REMOVED) if it has been removed. Returns ABORTED (reason STALE_REGISTRY) if the membership changed
+        concurrently, in which case you can retry the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -386,9 +388,10 @@ class AdminServiceServicer:
 
     def SetMaintenance(self, request, context):
         """Starts or ends maintenance on a node. Until maintenance expires or another call ends it, the node leads no shards and its
-        replicas are not rebuilt elsewhere. If a shard would lose its quorum without the node, nothing changes and the response lists
-        the blockers. Returns NOT_FOUND (reason UNKNOWN_NODE), FAILED_PRECONDITION (reason UNDER_MAINTENANCE) if another node is
-        under maintenance, or UNAVAILABLE while replicas are catching up or have not reported. Retry after UNAVAILABLE.
+        replicas are not rebuilt elsewhere. If a shard would lose its quorum without the node, nothing changes and the response
+        lists that shard in `blockers`. Returns NOT_FOUND (reason UNKNOWN_NODE) if the node does not exist, or FAILED_PRECONDITION
+        (reason UNDER_MAINTENANCE) if another node is under maintenance. Returns UNAVAILABLE while replicas are catching up or have
+        not reported their status, in which case you can retry the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -402,20 +405,20 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetShardConfiguration(self, request, context):
-        """Returns a shard's voters and learners and their replication progress. Only the leader knows the progress. Node-local. Returns
-        NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not exist.
+        """Returns a shard's voters and learners and their replication progress. The response includes the progress only if the
+        serving node leads the shard. Node-local. Returns NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not exist.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def MoveReplica(self, request, context):
-        """Performs the next step of moving a replica from one node to another, and reports what it did or is waiting for. Forwarded to
-        the shard leader. Repeat the call until `done` is true. Each call starts from the current configuration, so a move can
-        resume at any stage and under any leader. A call after completion has no effect. Returns NOT_FOUND (reasons UNKNOWN_SHARD,
-        UNKNOWN_NODE) if the shard or a node does not exist. Returns FAILED_PRECONDITION with reason INVALID_MOVE if the current
-        replicas do not match the request, or with reason NODE_DOWN if the move has not begun and the target node appears to be
-        dead.
+        """Advances the move of a replica from one node to another, and reports what the call did or what the move is waiting for.
+        Forwarded to the shard leader. Repeat the call until `done` is true. Each call starts from the shard's current Raft
+        configuration, so a move can resume at any stage and under any leader. A call after completion has no effect. Returns
+        NOT_FOUND (reasons UNKNOWN_SHARD, UNKNOWN_NODE) if the shard or a node does not exist. Returns FAILED_PRECONDITION with
+        reason INVALID_MOVE if the shard's current replicas do not match the request. Returns FAILED_PRECONDITION with reason
+        NODE_DOWN if the move has not begun and the target node appears to be dead.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -433,33 +436,33 @@ class AdminServiceServicer:
     def SplitShard(self, request, context):
         """Schedules the split of a shard into two, and reports the progress. The shard's current leader performs the split. The call
         is idempotent: repeat it with the same `at` until `divided` is true. If `at` is unset, the leader chooses the midpoint of
-        the shard's data. Returns NOT_FOUND (reason UNKNOWN_SHARD), or FAILED_PRECONDITION (reason INVALID_SPLIT) if the shard
-        cannot be split at that hash or is already being split at a different hash.
+        the shard's data. Returns NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not exist. Returns FAILED_PRECONDITION (reason
+        INVALID_SPLIT) if the shard cannot be split at the key hash `at`, or is already being split at a different hash.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SurveyReplicas(self, request, context):
-        """Reports the state of all replicas on this node, and which of the nodes that the operator has declared lost it can still
-        reach. `moot shards recover` plans a quorum recovery (a recovery from permanent quorum loss) from the reports of all
-        surviving nodes. Read-only.
+        """Reports the state of all replicas on this node. The request lists the nodes that the operator has declared lost, and the
+        response says which of them this node can still reach. `moot shards recover` plans a quorum recovery (a recovery from
+        permanent quorum loss) from the reports of all surviving nodes. Read-only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def VerifyReplica(self, request, context):
-        """Checks one chunk of this node's replica for corruption, before a recovery continues the shard from that replica. If the
-        check finds corruption, the replica stops, as it does after any corrupt read, and later SurveyReplicas calls report the
-        corruption.
+        """Checks the next part of this node's replica of a shard for corruption. A quorum recovery checks a replica in this way
+        before it uses the replica as its source. If the check finds corruption, the replica stops, as it does after any corrupt
+        read, and later SurveyReplicas calls report the corruption.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BarNodes(self, request, context):
-        """Permanently fences the given nodes: this node rejects all further messages from them. This is the first step of a quorum
+        """Permanently fences the given nodes: this node rejects all further traffic from them. This is the first step of a quorum
         recovery, and it is irreversible. Fails if this node can still reach one of the given nodes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -467,24 +470,26 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RecordRecovery(self, request, context):
-        """Permanently removes the lost nodes from the cluster metadata, and records who recovered which shards, from which replicas,
-        and why.
+        """As part of a quorum recovery, permanently removes the lost nodes from the cluster metadata, and records who recovered which
+        shards, from which replicas, and why.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InstallCode(self, request, context):
-        """Stores a bundle from the cluster's archive on this node, before a recovery installs documents or entries that need it.
-        Returns when the bundle is durable. Fails outside a recovery, that is, if this node has not fenced any node with BarNodes.
+        """Stores a bundle from the cluster's archive on this node. A quorum recovery calls this method before it installs documents
+        or entries that need the bundle. Returns when the bundle is durable. Fails unless a recovery has begun, which means that
+        this node has fenced at least one node with BarNodes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def InstallArchived(self, request, context):
-        """Replaces or creates this node's replica of a shard that has lost its quorum, using a base backup from the cluster's archive
-        or a stopped replica on this node. Fails if the voters that this node has not fenced still form a quorum.
+        """Replaces or creates this node's replica of a shard that has lost its quorum. The data comes either from a base backup in
+        the cluster's archive or from a stopped replica on this node. Fails if the shard still has a quorum without the nodes that
+        this node has fenced.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -492,7 +497,7 @@ class AdminServiceServicer:
 
     def AppendArchived(self, request, context):
         """Appends entries from the cluster's archive to this node's replica of a shard that has lost its quorum. Returns when the
-        entries are durable. Fails if the voters that this node has not fenced still form a quorum.
+        entries are durable. Fails if the shard still has a quorum without the nodes that this node has fenced.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -500,7 +505,8 @@ class AdminServiceServicer:
 
     def RecoverShard(self, request, context):
         """Makes this node's replica the only voter of a shard that has lost its quorum, and returns when the replica serves requests.
-        Entries that only the lost replicas had are lost. Fails if the voters that this node has not fenced still form a quorum.
+        Any entry that was stored only on the lost nodes is gone permanently. Fails if the shard still has a quorum without the
+        nodes that this node has fenced.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -514,9 +520,9 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ExplainPlacement(self, request, context):
-        """Explains what replica placement is doing and why. For each shard that is not in its desired state, it reports the action in
-        progress or what blocks it. Served by the leader of shard 0. Returns NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not
-        exist.
+        """Explains what the placement controller is doing and why. For each shard that is not in its desired state, the response
+        gives either the action in progress or the reason why no action is possible. The leader of the system shard serves the
+        call. Returns NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not exist.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -531,9 +537,9 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ReleaseAlarms(self, request, context):
-        """Resumes alarms and the dispatch of asks in a cluster that was restored from an archive. Both are suspended until this call.
-        Overdue alarms fire at the rate in the request, which a later call can change. Returns INVALID_ARGUMENT (reason
-        INVALID_REQUEST) if the cluster was not restored.
+        """Resumes alarms and the dispatch of asks in a cluster that was restored from an archive. After a restore, alarms and asks
+        are suspended until this method is called. Overdue alarms then fire at the rate in the request. To change the rate, call
+        the method again. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the cluster was not restored.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -548,9 +554,10 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def SetDocumentSpeed(self, request, context):
-        """Sets how fast document time (the time that handlers see) advances on the serving node while document time is ahead of the
-        wall clocks. The lower the speed, the sooner the clocks catch up. The speed returns to its default when they have caught up
-        or the node restarts. Returns INVALID_ARGUMENT (reason INVALID_REQUEST) if the speed is out of range.
+        """Sets the speed of document time (the time that handlers see) on the serving node. Document time never goes backward, so if
+        it is ahead of the wall clocks, it runs slower than real time until they catch up. The lower the speed, the sooner they
+        catch up. The speed returns to its default when the wall clocks have caught up or the node restarts. Returns
+        INVALID_ARGUMENT (reason INVALID_REQUEST) if the speed is out of range.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -564,8 +571,8 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeploySpace(self, request, context):
-        """Deploys code, which creates a space or switches it to a new version. If the code is invalid, returns INVALID_ARGUMENT (reason
-        INVALID_BUNDLE) with all problems found.
+        """Deploys code to a space. The call creates the space, or switches an existing space to the new code. If the code is invalid,
+        returns INVALID_ARGUMENT (reason INVALID_BUNDLE) with all problems found.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -579,7 +586,7 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RetryUpgrades(self, request, context):
-        """Allows documents whose upgrade failed to retry it the next time they are used.
+        """Allows documents whose upgrade failed to retry the upgrade the next time they are used.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -611,7 +618,7 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetSpaceSettings(self, request, context):
-        """Returns the available settings of a space, their current values and their change history.
+        """Returns the available settings of a space, their current values, and the recent changes to them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -647,7 +654,7 @@ class AdminServiceServicer:
 
     def ReadHistory(self, request, context):
         """Reads a document's history: the commands that produced its state. Node-local. Returns OUT_OF_RANGE (reason HISTORY_TRIMMED)
-        for an index below the earliest retained one.
+        if `from_index` is below the index of the earliest retained command.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -664,19 +671,20 @@ class AdminServiceServicer:
         """Atomically applies a patch to a document's state as one command, without running any of the document's code. The history
         records the caller and the reason, and viewers receive the change. Set `expected` so that a retry after a lost response
         cannot apply the patch twice. Returns INVALID_ARGUMENT (reason INVALID_PATCH, TOO_LARGE or INVALID_REQUEST) for an invalid
-        request; INVALID_PATCH identifies the operation that failed. Returns ABORTED (reason POSITION_MOVED, with `current` in the
-        details) if the document is not at `expected`, NOT_FOUND if it does not exist, or FAILED_PRECONDITION (reason
-        DOCUMENT_FROZEN) if the document's replicas have diverged.
+        request. An INVALID_PATCH error identifies the patch operation that failed. Returns ABORTED (reason POSITION_MOVED, with
+        `current` in the details) if the document's position is not `expected`. Returns NOT_FOUND if the document does not exist,
+        or FAILED_PRECONDITION (reason DOCUMENT_FROZEN) if the document's replicas have diverged.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ThawDocument(self, request, context):
-        """Unfreezes a document whose replicas have diverged so that no majority of them agrees. One command installs the chosen
-        replica's checkpoint on all replicas and discards their previous state. The document continues in a later epoch, and viewers
-        receive a full view. Returns INVALID_ARGUMENT with reason INVALID_REQUEST if the document is not frozen or the checkpoint is
-        invalid, or with reason TOO_LARGE if the checkpoint exceeds 2 MiB.
+        """Unfreezes a document that is frozen because its replicas have diverged and no majority of them agrees. The caller chooses
+        one replica's checkpoint of the document. A single command then replaces the document's state on all replicas with that
+        checkpoint. The document continues in a new epoch, and viewers receive a full view. Returns INVALID_ARGUMENT with reason
+        INVALID_REQUEST if the document is not frozen or the checkpoint is invalid, or with reason TOO_LARGE if the checkpoint
+        exceeds 2 MiB.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -685,33 +693,33 @@ class AdminServiceServicer:
     def ForkDocument(self, request, context):
         """Creates a document from a past state of another document, as one command. The constructor and the gate do not run, and the
         alarms and asks in the copied state stay inactive. Returns ALREADY_EXISTS if the key is in use. Returns INVALID_ARGUMENT
-        with reason TOO_LARGE if the state exceeds 2 MiB, or with reason INVALID_REQUEST if, for example, the source's code was
-        never deployed to the target space.
+        with reason TOO_LARGE if the state exceeds 2 MiB, or with reason INVALID_REQUEST if, for example, the code of the source
+        document was never deployed to the target space.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EraseDocument(self, request, context):
-        """Erases a document, or only its history, from all replicas. Only the caller's identity and the reason are retained. The call
-        is idempotent and also works on deleted documents. Returns NOT_FOUND if the document never existed, FAILED_PRECONDITION
-        (reason DOCUMENT_FROZEN) if its replicas have diverged, or INVALID_ARGUMENT (reason INVALID_REQUEST) while the cluster may
-        contain nodes of release 0.1.
+        """Erases a document, or only its history, from all replicas. The history retains only a record of who requested the erasure
+        and why. The call is idempotent and also works on deleted documents. Returns NOT_FOUND if the document never existed, or
+        FAILED_PRECONDITION (reason DOCUMENT_FROZEN) if the document's replicas have diverged. Returns INVALID_ARGUMENT (reason
+        INVALID_REQUEST) while the cluster may contain nodes of release 0.1.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListHalted(self, request, context):
-        """Lists this node's replicas that have stopped applying their log, and its parked and frozen documents. For the shards that
-        this node leads, it also lists the followers that are not accepting entries. Node-local.
+        """Lists this node's replicas that have stopped applying their log, and the parked and frozen documents on this node. For the
+        shards that this node leads, the response also lists the followers that are not accepting entries. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListDivergences(self, request, context):
-        """Lists the documents whose replicas have diverged, unresolved ones first. Node-local.
+        """Lists the documents whose replicas have diverged. Unresolved divergences come first. Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -719,14 +727,15 @@ class AdminServiceServicer:
 
     def PoisonCommand(self, request, context):
         """Isolates a poison command: one that has halted a replica or parked a document on the serving node. Every replica skips the
-        command with the result POISONED, and its document is frozen. The call is audited.
+        command and records the result POISONED. The document to which the command was addressed is frozen. The call is audited.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Checkpoint(self, request, context):
-        """Writes a checkpoint of every document that has changed since its last one, so that the log can be truncated. Node-local.
+        """Writes a checkpoint of every document that has changed since its last checkpoint, so that the Raft log can be truncated.
+        Node-local.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -751,8 +760,8 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RemoveAuthority(self, request, context):
-        """Removes an authority. Its users can no longer authenticate, their streams close within one second, and their roles are
-        revoked.
+        """Removes an authority. The authority's users can no longer authenticate, their streams close within one second, and their
+        roles are revoked.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -801,8 +810,9 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RotateSecrets(self, request, context):
-        """Rotates all secrets that the nodes share. The nodes distribute the new secrets among themselves, and GetStatus reports which
-        secrets a node has. Existing client tokens and the previous CA certificate remain valid until the time in the response.
+        """Rotates all secrets that the nodes share. The nodes distribute the new secrets among themselves, and GetStatus reports
+        which generation of the secrets a node has. Existing client tokens and the previous CA certificate remain valid until
+        `clients_until_ms` in the response.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

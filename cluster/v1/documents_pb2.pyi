@@ -7,19 +7,21 @@ A document is a deterministic state machine with the address `space/key`. Client
 read or watch their views. Payloads and views are UTF-8 JSON in `bytes` fields. Integers must not exceed 2^53-1 in magnitude.
 NaN, duplicate keys and lone surrogates are not allowed.
 
-The API can be used in two ways. The unary methods and `Watch` need only this file and any gRPC implementation. `Session` is a
-bidirectional stream on which each frame carries many operations for many documents. It is faster, and it is the only method
-that preserves the order of pipelined sends across a node failure.
+The API can be used in two ways. The simpler way is to call the unary methods and `Watch`, which need only documents.proto
+and any gRPC implementation. The faster way is `Session`, a bidirectional stream. Each gRPC message on a stream is called a
+frame, to distinguish it from a message to a document. One frame of a session can carry many operations for many documents.
+`Session` is also the only method that preserves the order of pipelined sends across a node failure.
 
-Clients authenticate with the request metadata `authorization: Bearer TOKEN`. A plain cluster has no tokens and trusts the
-metadata `moot-principal: alice@acme`, which a gateway accepts only on the loopback interface.
+Clients authenticate with the request metadata `authorization: Bearer TOKEN`. A plain cluster has no tokens. There, a client
+states its principal in the metadata `moot-principal: alice@acme`, and the gateway trusts this metadata only on the loopback
+interface.
 
 The unary methods and `Watch` report an error as a canonical gRPC status with a `google.rpc.ErrorInfo` in its details. The
-`ErrorInfo` has the domain "moot" and the same `reason` as `Error.reason`. Its metadata contains `retryable`, `applied`,
-`retry_after_ms` and the error's own details. The status also has a `google.rpc.RetryInfo` if the request can be retried, and
-a `google.rpc.BadRequest` if one field is invalid. If the caller's deadline expires first, the status is DEADLINE_EXCEEDED,
-and `applied` indicates whether state may have changed. A session reports the same errors as an `Error` message in the
-operation's reply.
+`ErrorInfo` has the domain "moot" and the same `reason` as `Error.reason`. The metadata of the `ErrorInfo` contains
+`retryable`, `applied` and `retry_after_ms`, as in `Error`, and the details that are specific to the reason. The status also
+has a `google.rpc.RetryInfo` if the request can be retried, and a `google.rpc.BadRequest` if one field is invalid. If the
+caller's deadline expires first, the status is DEADLINE_EXCEEDED, and `applied` indicates whether state may have changed. A
+session reports the same errors as an `Error` message in the operation's reply.
 
 In addition to the limits on individual fields, a gateway enforces the following limits. A request that exceeds one of them
 fails with TOO_LARGE and must be changed:
@@ -31,11 +33,11 @@ fails with TOO_LARGE and must be changed:
 A request that exceeds one of the following limits either waits in the client or fails with OVERLOADED, and can be retried
 later without change:
   1024 concurrent calls per connection, and 10000 per gateway
-  16384 operations awaiting a reply per session
-  1024 users per `Sessions` stream, each of which counts as a call to the gateway
+  16384 operations per session that await a reply
+  1024 users per `Sessions` stream, and 10000 users across all `Sessions` streams of a gateway
 
-A view is never split across messages, so a response can exceed the 4 MiB that gRPC clients accept by default. If your views
-can be that large, raise your client's receive limit. The Python client accepts 64 MiB.
+A view is never split across gRPC messages, so a response can exceed the 4 MiB that gRPC clients accept by default. If your
+views can be that large, raise your client's receive limit. The Python client accepts 64 MiB.
 """
 
 from collections import abc as _abc
@@ -93,7 +95,7 @@ class _ConsistencyEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Consisten
     CONSISTENCY_LINEARIZABLE: _Consistency.ValueType  # 1
     """The read reflects every command that was acknowledged before it began."""
     CONSISTENCY_AT_LEAST: _Consistency.ValueType  # 2
-    """The read reflects at least the given position. Any replica can serve it."""
+    """The read returns the state at the position `at_least` or at a later one. Any replica can serve the read."""
     CONSISTENCY_ANY: _Consistency.ValueType  # 3
     """The read returns the serving replica's current state, which may be stale."""
 
@@ -105,7 +107,7 @@ CONSISTENCY_UNSPECIFIED: Consistency.ValueType  # 0
 CONSISTENCY_LINEARIZABLE: Consistency.ValueType  # 1
 """The read reflects every command that was acknowledged before it began."""
 CONSISTENCY_AT_LEAST: Consistency.ValueType  # 2
-"""The read reflects at least the given position. Any replica can serve it."""
+"""The read returns the state at the position `at_least` or at a later one. Any replica can serve the read."""
 CONSISTENCY_ANY: Consistency.ValueType  # 3
 """The read returns the serving replica's current state, which may be stale."""
 Global___Consistency: _TypeAlias = Consistency  # noqa: Y015
@@ -211,7 +213,7 @@ class Error(_message.Message):
     """The suggested delay before a retry, in milliseconds, or 0 if there is no suggestion."""
     @_builtins.property
     def details(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """Additional details by name. The documentation of each reason lists its keys."""
+        """Additional details by name. docs/errors.md lists the names for each reason."""
 
     def __init__(
         self,
@@ -244,8 +246,9 @@ class CreateRequest(_message.Message):
     payload: _builtins.bytes
     """The parameters of the constructor, as a JSON object. Empty means `{}`."""
     idempotency_key: _builtins.bytes
-    """An optional key of 1 to 64 bytes, scoped to the principal. Requests with the same key execute only once within five minutes.
-    A retry returns the original result, or fails with OUTCOME_UNKNOWN if the document has evicted that result.
+    """An optional idempotency key of 1 to 64 bytes. If the same principal repeats a request with the same idempotency key within
+    five minutes, the request does not execute again. The retry returns the original result, or fails with OUTCOME_UNKNOWN if
+    the document no longer stores that result.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -309,8 +312,9 @@ class SendRequest(_message.Message):
     payload: _builtins.bytes
     """The parameters of the handler, as a JSON object. Empty means `{}`."""
     idempotency_key: _builtins.bytes
-    """An optional key of 1 to 64 bytes, scoped to the principal. Requests with the same key execute only once within five minutes.
-    A retry returns the original result, or fails with OUTCOME_UNKNOWN if the document has evicted that result.
+    """An optional idempotency key of 1 to 64 bytes. If the same principal repeats a request with the same idempotency key within
+    five minutes, the request does not execute again. The retry returns the original result, or fails with OUTCOME_UNKNOWN if
+    the document no longer stores that result.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -374,8 +378,8 @@ class ReadRequest(_message.Message):
     """The consistency level of the read."""
     arguments: _builtins.bytes
     """The view arguments, as a JSON object of at most 4096 bytes. A member `name: {parameter: value}` passes parameters to the
-    computed view with that name. A member `name: {"latest": n}` limits the table with that name to its latest n rows. Empty
-    means `{}`. The read fails with INVALID_ARGUMENTS if the document has no such view or parameter.
+    view method with that name. A member `name: {"latest": n}` limits the table with that name to its latest n rows. Empty
+    means `{}`. The read fails with INVALID_ARGUMENTS if the document has no such view method or parameter.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -441,11 +445,11 @@ class ReadBlobRequest(_message.Message):
     AT_LEAST_FIELD_NUMBER: _builtins.int
     ARGUMENTS_FIELD_NUMBER: _builtins.int
     hash: _builtins.str
-    """The blob's SHA-256 hash, as 64 lowercase hexadecimal digits. A file larger than 256 KiB is read in chunks of that size, named
-    `hash/1`, `hash/2` and so on.
+    """The blob's SHA-256 hash, as 64 lowercase hexadecimal digits. A file larger than 256 KiB is read in chunks of 256 KiB. To
+    request a chunk, append its number to the hash: `HASH/1`, `HASH/2` and so on.
     """
     consistency: Global___Consistency.ValueType
-    """The consistency level of the view that is checked for the blob."""
+    """The consistency level at which the caller's view is read, to check that the view contains the blob."""
     arguments: _builtins.bytes
     """The view arguments, as in `ReadRequest.arguments`. They determine which blobs the view contains."""
     @_builtins.property
@@ -514,8 +518,9 @@ class DeleteRequest(_message.Message):
     DOCUMENT_FIELD_NUMBER: _builtins.int
     IDEMPOTENCY_KEY_FIELD_NUMBER: _builtins.int
     idempotency_key: _builtins.bytes
-    """An optional key of 1 to 64 bytes, scoped to the principal. Requests with the same key execute only once within five minutes.
-    A retry returns the original result, or fails with OUTCOME_UNKNOWN if the document has evicted that result.
+    """An optional idempotency key of 1 to 64 bytes. If the same principal repeats a request with the same idempotency key within
+    five minutes, the request does not execute again. The retry returns the original result, or fails with OUTCOME_UNKNOWN if
+    the document no longer stores that result.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -602,7 +607,9 @@ class ListResponse(_message.Message):
     DOCUMENTS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
-    """The token for the next page. Empty on the last page. Earlier pages can be short or even empty."""
+    """The token for the next page. Empty on the last page. A page that is not the last can have fewer than `page_size` documents,
+    or none.
+    """
     @_builtins.property
     def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___DocumentSummary]:
         """One page of documents. The order is stable unless a shard splits."""
@@ -727,9 +734,10 @@ class FindRequest(_message.Message):
     index: _builtins.str
     """The aggregate's class and the name of its index, such as `Market.listed`."""
     page: _builtins.bytes
-    """The page specification, as a JSON object whose members are all optional. `where` gives values for the leading index fields,
-    by name. `start` (inclusive) and `stop` (exclusive) bound the first index field that `where` does not specify. `limit` is
-    the page size, 100 by default. `reverse` reverses the order. `after` is the `next` value of the previous page.
+    """The page specification, as a JSON object whose members are all optional. An index sorts documents by a list of fields.
+    `where` selects documents by exact values for the first of these fields, by field name. `start` (inclusive) and `stop`
+    (exclusive) bound the first index field that `where` does not specify. `limit` is the page size, 100 by default. `reverse`
+    reverses the order. `after` is the `next` value of the previous page.
     """
     def __init__(
         self,
@@ -824,8 +832,8 @@ class FeedResponse(_message.Message):
     AFTER_FIELD_NUMBER: _builtins.int
     MORE_FIELD_NUMBER: _builtins.int
     changes: _builtins.bytes
-    """The changes, as a JSON array of `{"document": key, "value": export}`. The value is null if the document was deleted or no
-    longer exports a value to the aggregate.
+    """The changes, as a JSON array of `{"document": key, "value": export}`, where `export` is the value that the document
+    exports. The value is null if the document was deleted or no longer exports a value to the aggregate.
     """
     after: _builtins.str
     """The token to pass as `after` in the next request."""
@@ -863,8 +871,9 @@ class WatchRequest(_message.Message):
 
     @_builtins.property
     def resume_after(self) -> Global___Position:
-        """The position after which to resume. The client's view at that position must have been computed with the same `arguments`. If
-        this field is unset or the changes are no longer retained, the first response contains a full view.
+        """The position of the view that the client already has, from which the watch resumes. That view must have been computed with
+        the same `arguments`. If this field is unset, or the changes since that position are no longer retained, the first response
+        contains a full view.
         """
 
     def __init__(
@@ -894,8 +903,11 @@ class WatchResponse(_message.Message):
     VIEW_FIELD_NUMBER: _builtins.int
     EVENTS_FIELD_NUMBER: _builtins.int
     patch: _builtins.bytes
-    """A JSON Patch (RFC 6902) from `base` to `position`, or `[]` if nothing visible changed. It has one extension for text,
-    `{"op": "splice", "path", "at", "delete", "insert"}`, whose offsets count code points.
+    """A JSON Patch (RFC 6902) from `base` to `position`, or `[]` if nothing visible changed. Moot extends the format in two
+    ways. First, it adds an operation for editing text: `{"op": "splice", "path", "at", "delete", "insert"}`. In the string
+    at `path`, this operation removes `delete` code points at the offset `at`, which also counts code points, and inserts the
+    text `insert` there. Second, an `add` to an object may have the member `order`, which lists the new order of all of the
+    object's members.
     """
     view: _builtins.bytes
     """A full view, as a JSON object, which replaces the client's view."""
@@ -933,7 +945,7 @@ Global___WatchResponse: _TypeAlias = WatchResponse  # noqa: Y015
 @_typing.final
 class Emitted(_message.Message):
     """An ephemeral event that a handler emitted to the document's current viewers. Events are never stored or resent, so a viewer
-    that is disconnected or has no flow-control credit misses them.
+    that is disconnected or has no flow-control credit (see `Grant`) misses them.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -979,8 +991,9 @@ class AnswerRequest(_message.Message):
     value: _builtins.bytes
     """The answer, as JSON of the type that the ask's handler accepts."""
     idempotency_key: _builtins.bytes
-    """An optional key of 1 to 64 bytes, scoped to the principal. Requests with the same key execute only once within five minutes.
-    A retry returns the original result, or fails with OUTCOME_UNKNOWN if the document has evicted that result.
+    """An optional idempotency key of 1 to 64 bytes. If the same principal repeats a request with the same idempotency key within
+    five minutes, the request does not execute again. The retry returns the original result, or fails with OUTCOME_UNKNOWN if
+    the document no longer stores that result.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -1075,7 +1088,7 @@ class RefuseResponse(_message.Message):
     POSITION_FIELD_NUMBER: _builtins.int
     PAYLOAD_FIELD_NUMBER: _builtins.int
     payload: _builtins.bytes
-    """The result of the ask's handler, which runs when the ask is declined, as JSON."""
+    """The result of the ask's handler, as JSON. The handler also runs for a declined ask."""
     @_builtins.property
     def position(self) -> Global___Position:
         """The position of the command that closed the ask."""
@@ -1111,8 +1124,8 @@ class WorkRequest(_message.Message):
 
     @_builtins.property
     def finished(self) -> _containers.RepeatedCompositeFieldContainer[Global___AskReference]:
-        """The asks whose leases the worker releases, whether or not it answered them. Each frees capacity for another ask. An
-        unanswered ask is immediately available to other workers.
+        """The asks whose leases the worker releases, whether or not it answered them. Each released ask stops counting toward
+        `WorkOpen.take`. If a released ask is unanswered, it is available to other workers immediately, or after its `after_ms`.
         """
 
     def __init__(
@@ -1149,10 +1162,10 @@ class WorkOpen(_message.Message):
     expires is dispatched again.
     """
     undoes: _builtins.bool
-    """Whether the worker also accepts undo asks. A document issues an undo ask when it has accepted an answer but discards it
-    unused, so that the worker can reverse its side effect. The ID of an undo ask is `undo:` followed by the ID of the original
-    ask. Its request is `{"request": ..., "value": ...}`, with the original request and the discarded answer. Any answer closes
-    an undo ask.
+    """Whether the worker also accepts undo asks. An undo ask tells a worker to reverse the side effect of an earlier ask. A
+    document issues one if it accepted the answer to the earlier ask but then discarded that answer without using it. The ID of
+    an undo ask is `undo:` followed by the ID of the original ask. The request of an undo ask is `{"request": ..., "value":
+    ...}`, with the original request and the discarded answer. Any answer closes an undo ask.
     """
     def __init__(
         self,
@@ -1257,9 +1270,9 @@ class LeasedAsk(_message.Message):
     attempt: _builtins.int
     """The number of this delivery attempt, starting at 1. The count restarts when the shard's leader changes."""
     age_ms: _builtins.int
-    """The time since the current leader first dispatched the ask, in milliseconds."""
+    """The time since the shard's current leader first dispatched the ask, in milliseconds."""
     traceparent: _builtins.str
-    """The `traceparent` of the command that issued the ask, if its trace is recorded."""
+    """The W3C Trace Context `traceparent` of the command that issued the ask. Empty if that command was not traced."""
     @_builtins.property
     def document(self) -> Global___Document:
         """The document that issued the ask."""
@@ -1296,8 +1309,9 @@ class SessionRequest(_message.Message):
     TOKEN_FIELD_NUMBER: _builtins.int
     TRACES_FIELD_NUMBER: _builtins.int
     token: _builtins.str
-    """In a secure cluster, a renewed token for the same principal, which the gateway acknowledges with `opened`. If the stream's
-    token expires without renewal, the stream ends with TOKEN_EXPIRED, and the client must reopen its session with a new token.
+    """In a secure cluster, a renewed token for the same principal. The gateway acknowledges the token with
+    `SessionResponse.opened`. If the stream's token expires without renewal, the stream ends with TOKEN_EXPIRED, and the client
+    must reopen its session with a new token.
     """
     @_builtins.property
     def open(self) -> Global___Open:
@@ -1305,11 +1319,11 @@ class SessionRequest(_message.Message):
 
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Operation]:
-        """The operations. Those for the same document execute in this order."""
+        """The operations. Operations on the same document execute in the order of this list."""
 
     @_builtins.property
     def sends(self) -> _containers.RepeatedCompositeFieldContainer[Global___SendRun]:
-        """Batches of messages in a compact encoding. Each batch is addressed to one document. They execute after `operations`.
+        """Batches of messages in a compact encoding. Each batch is addressed to one document. The batches execute after `operations`.
         Supported only if the gateway sets `Opened.takes_runs`.
         """
 
@@ -1369,7 +1383,7 @@ class SessionsRequest(_message.Message):
     USERS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def users(self) -> _containers.RepeatedCompositeFieldContainer[Global___UserRequest]:
-        """The users' frames, which are processed in order. A user can appear more than once."""
+        """The frames of the users' sessions, which the gateway processes in order. A user can appear more than once."""
 
     def __init__(
         self,
@@ -1396,8 +1410,8 @@ class UserRequest(_message.Message):
     REQUEST_FIELD_NUMBER: _builtins.int
     DONE_FIELD_NUMBER: _builtins.int
     user: _builtins.int
-    """A client-assigned number that identifies the user's session. A new number must be nonzero and higher than all earlier numbers
-    on the stream.
+    """A client-assigned number that identifies the user's session. The number of a new session must be nonzero and higher than
+    all earlier numbers on the stream.
     """
     authorization: _builtins.str
     """The user's credentials, in the format of the `authorization` metadata. Set only when the session opens."""
@@ -1435,7 +1449,7 @@ class SessionsResponse(_message.Message):
     USERS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def users(self) -> _containers.RepeatedCompositeFieldContainer[Global___UserResponse]:
-        """The users' frames. A user can appear more than once."""
+        """The frames of the users' sessions. A user can appear more than once."""
 
     def __init__(
         self,
@@ -1537,8 +1551,8 @@ Global___SendRun: _TypeAlias = SendRun  # noqa: Y015
 @_typing.final
 class Open(_message.Message):
     """A request to open a session. A client that reconnects, to any node, reopens the same session. A document remembers a limited
-    number of sessions. If it has evicted this one, writes fail with OUTCOME_UNKNOWN and the detail `expected` equal to 0, and the
-    client must use a new session for that document.
+    number of sessions. If a document has evicted this session, the session's writes to that document fail with OUTCOME_UNKNOWN,
+    and the detail `expected` is 0. The client must then use a new session for that document.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1548,19 +1562,20 @@ class Open(_message.Message):
     TAKES_RUNS_FIELD_NUMBER: _builtins.int
     RESUMES_FIELD_NUMBER: _builtins.int
     session: _builtins.bytes
-    """The session ID: a 16-byte UUID version 7 (RFC 9562), whose timestamp lets a document distinguish a new session from one that
-    it may have evicted. If the timestamp is ahead of the gateway's clock, the call fails with INVALID_ARGUMENT and the detail
-    `ahead_ms`. Writes are deduplicated by session ID and principal, so no other principal can retrieve their results.
+    """The session ID: a 16-byte UUID version 7 (RFC 9562). A document uses the UUID's timestamp to distinguish a new session from
+    an old one that the document may have evicted. If the timestamp is more than 5 seconds ahead of the gateway's clock, the
+    call fails with INVALID_ARGUMENT and the detail `ahead_ms`. A document stores the results of writes by session ID and
+    principal together, so another principal that uses the same ID cannot retrieve those results.
     """
     client_name: _builtins.str
     """The client's name and version for diagnostics, such as `moot-python/0.1`."""
     takes_runs: _builtins.bool
     """Whether the client supports `ReplyRun`."""
     resumes: _builtins.bool
-    """Whether the client resumes after a lost connection. Applies only to WebSocket connections; gRPC ignores it. A resuming
-    client reopens this session and each watch under the same ID, and never reuses an operation ID. In return, the gateway keeps
-    the client's watches open for 5 seconds after a lost connection, so the watched documents see no disconnect. Resuming fails
-    with PERMISSION_DENIED if the session belongs to another principal.
+    """Whether the client resumes after a lost connection. This field applies only to WebSocket connections, and is ignored over
+    gRPC. A resuming client reopens the session and each of its watches under their previous IDs, and never reuses an operation
+    ID. In return, the gateway keeps the client's watches open for 5 seconds after a lost connection, so the watched documents
+    see no disconnect. Resuming fails with PERMISSION_DENIED if the session belongs to another principal.
     """
     def __init__(
         self,
@@ -1604,9 +1619,9 @@ class Operation(_message.Message):
     `grant`, the ID of the watch.
     """
     sequence: _builtins.int
-    """For `create`, `send`, `delete` and `answer`, the sequence number of this write for this session and document. Numbers start
-    at 1 and have no gaps. A repeated number returns the original result, and a gap fails with SEQUENCE_GAP (with the detail
-    `expected`).
+    """For `create`, `send`, `delete` and `answer`, the sequence number of the write. A session numbers its writes to each
+    document separately, starting at 1 and without gaps. A write that repeats a number returns the original result. A write
+    that skips a number fails with SEQUENCE_GAP (with the detail `expected`).
     """
     acked_through: _builtins.int
     """For `create`, `send`, `delete` and `answer`, an acknowledgment: the document may discard its stored results for this
@@ -1642,7 +1657,7 @@ class Operation(_message.Message):
 
     @_builtins.property
     def grant(self) -> Global___Grant:
-        """Grants flow-control credit to a watch. It has no reply."""
+        """Grants flow-control credit to a watch. This operation has no reply."""
 
     @_builtins.property
     def answer(self) -> Global___Answer:
@@ -1779,22 +1794,23 @@ class Read(_message.Message):
     arguments: _builtins.bytes
     """The view arguments, as in `ReadRequest.arguments`."""
     blob: _builtins.str
-    """The hash of a blob in the view. If set, the reply contains the blob instead of the view, as the JSON object `{"hash", "size",
-    "media_type", "data": base64}`. For a file larger than 256 KiB, `data` is omitted. Request its 256 KiB chunks as `hash/1`,
-    `hash/2` and so on.
+    """The hash of a blob in the view. If set, the reply contains the blob instead of the view, as the JSON object `{"hash",
+    "size", "media_type", "data": base64}`. For a file larger than 256 KiB, `data` is omitted. Request such a file in chunks of
+    256 KiB, by appending the chunk's number to the hash: `HASH/1`, `HASH/2` and so on.
     """
     upload: _builtins.bytes
-    """If set, the operation uploads a chunk of a file larger than 256 KiB instead of reading. The value is the JSON object `{"id",
-    "size", "offset", "data": base64}`, where `id` is 32 unguessable hexadecimal digits and `size` is the size of the whole
-    file. First send it without `offset` and `data` to request permission. Then send the 256 KiB chunks in order, each after the
-    reply `{"upload": id}` to the previous request. Finally, send `offset` equal to `size`, which returns `{"hash", "size",
-    "upload"}`. To pass the file to a handler, add `"media_type"` to that object and use it as a message parameter within one
-    hour.
+    """If set, the operation uploads a chunk of a file larger than 256 KiB instead of reading. The value is the JSON object
+    `{"id", "size", "offset", "data": base64}`, where `id` is 32 unguessable hexadecimal digits that the client chooses, and
+    `size` is the size of the whole file. First, send the object without `offset` and `data`, to request permission to upload.
+    Then send the 256 KiB chunks in order. Before each chunk, wait for the reply `{"upload": id}` to the previous request.
+    Finally, send the object with `offset` equal to `size`. The reply is the file reference `{"hash", "size", "upload"}`. To
+    pass the file to a handler, add `"media_type"` to the reference, and use the reference as a message parameter within one
+    hour (the default of the setting `uploads_kept_s`).
     """
     @_builtins.property
     def at_least(self) -> Global___Position:
-        """The minimum position that the read must reflect, whatever the consistency level. It is normally the latest position that the
-        session has seen.
+        """The minimum position that the read must reflect, whatever the consistency level. Clients normally pass the latest position
+        of the document that they have seen.
         """
 
     def __init__(
@@ -1877,20 +1893,27 @@ class Watch(_message.Message):
     262144.
     """
     arguments: _builtins.bytes
-    """The view arguments, as in `ReadRequest.arguments`. With `resume_after`, they must be those of the client's current view."""
+    """The view arguments, as in `ReadRequest.arguments`. If `resume_after` is set, they must be the arguments with which the
+    client's current view was computed.
+    """
     arguments_version: _builtins.int
-    """A client-assigned version number for `arguments`. Deltas computed with these arguments carry it."""
+    """A client-assigned version number for `arguments`. Each delta that is computed with these arguments has this number in
+    `Delta.arguments`.
+    """
     presence: _builtins.bytes
-    """The initial presence value, as in `Present.value`. A reconnecting client uses it to restore its previous value."""
+    """The initial presence value, as in `Present.value`. A reconnecting client uses this field to restore its previous presence
+    value.
+    """
     query: _builtins.str
-    """If set, the watch subscribes to an aggregate over the space (`Boards`) or to a page of one of its indexes (`Boards.mine`)
-    instead of a document. The document's key must then be empty, and `arguments` specifies the page as in `FindRequest.page`.
-    The view has the fields of AggregateResponse or FindResponse.
+    """If set, the watch is a live query instead of a subscription to a document. The value names either an aggregate of the
+    space, such as `Boards`, or an index of an aggregate, such as `Boards.mine`. The key in `Operation.document` must then be
+    empty. For an index, `arguments` specifies the page, as in `FindRequest.page`. The view has the fields of AggregateResponse
+    or FindResponse.
     """
     @_builtins.property
     def resume_after(self) -> Global___Position:
-        """The position after which to resume. If this field is unset or the changes are no longer retained, the first delta contains a
-        full view.
+        """The position of the view that the client already has, from which the watch resumes. If this field is unset, or the changes
+        since that position are no longer retained, the first delta contains a full view.
         """
 
     def __init__(
@@ -1916,8 +1939,8 @@ class Present(_message.Message):
     """An operation that publishes an ephemeral presence value, such as a cursor position, to a document's other viewers while a
     watch is open. The document's class must have a `Presence` field. The value is not logged. It appears in views as `{field:
     {connection: value}}`, where `connection` identifies the publishing viewer's connection and starts with that viewer's
-    principal. Above 30 updates per second, only the latest value is delivered. A value that does not match the field's type fails
-    with INVALID_PAYLOAD, and no value is shown.
+    principal. If a viewer publishes more than 30 values per second, intermediate values are dropped and the latest one is
+    delivered. A value that does not match the field's type fails with INVALID_PAYLOAD, and no value is shown.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1961,8 +1984,8 @@ Global___Unwatch: _TypeAlias = Unwatch  # noqa: Y015
 
 @_typing.final
 class Arguments(_message.Message):
-    """An operation that changes the view arguments of a watch. The gateway immediately sends the resulting change as a delta. If the
-    operation fails with INVALID_ARGUMENTS, the watch is unchanged.
+    """An operation that changes the view arguments of a watch. The gateway immediately sends a delta that changes the client's view
+    to match the new arguments. If the operation fails with INVALID_ARGUMENTS, the watch is unchanged.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1975,8 +1998,8 @@ class Arguments(_message.Message):
     arguments: _builtins.bytes
     """The complete new view arguments, as in `ReadRequest.arguments`."""
     version: _builtins.int
-    """A client-assigned version number for `arguments`, higher than the previous one. Deltas computed with these arguments carry
-    it.
+    """A client-assigned version number for `arguments`, higher than the previous one. Each delta that is computed with these
+    arguments has this number in `Delta.arguments`.
     """
     def __init__(
         self,
@@ -1996,7 +2019,7 @@ Global___Arguments: _TypeAlias = Arguments  # noqa: Y015
 @_typing.final
 class Grant(_message.Message):
     """An operation that grants flow-control credit to the watch identified by `Operation.id`. A watch without credit receives no
-    deltas. When it has credit again, it receives one delta that covers all missed changes, or a full view.
+    deltas. When the watch has credit again, it receives either a full view or one delta that covers all missed changes.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -2092,15 +2115,15 @@ class Opened(_message.Message):
     principal: _builtins.str
     """The principal as which the gateway authenticated the client."""
     token_expires_ms: _builtins.int
-    """The expiration time of the stream's token by the gateway's clock (see `time_ms`), or 0 in a plain cluster. Renew the token
-    after three quarters of its remaining lifetime.
+    """The expiration time of the stream's token in Unix milliseconds on the gateway's clock (see `time_ms`), or 0 in a plain
+    cluster. Renew the token when three quarters of the time until then have passed.
     """
     takes_users: _builtins.bool
     """Whether the gateway supports `Sessions`."""
     @_builtins.property
     def gateways(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The gateways of other nodes, as `host:port`, for failover when this gateway and all configured addresses fail. They may not
-        be reachable from the client.
+        """The gateways of other nodes, as `host:port`, to which the client can fail over if this gateway and all of the client's
+        configured addresses fail. Some of these gateways may be unreachable from the client's network.
         """
 
     def __init__(
@@ -2137,8 +2160,8 @@ class GoAway(_message.Message):
     RETRY_AFTER_MS_FIELD_NUMBER: _builtins.int
     GATEWAYS_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
-    """STOPPING if the gateway accepts no more operations. BALANCING if it has more clients than other gateways, in which case it
-    serves this client for five more seconds.
+    """STOPPING if the gateway accepts no more operations. BALANCING if the gateway has more clients than other gateways have.
+    After BALANCING, the gateway serves this client for five more seconds.
     """
     retry_after_ms: _builtins.int
     """The delay before reconnecting, in milliseconds."""
@@ -2212,7 +2235,7 @@ class ReplyRun(_message.Message):
     """The ID of the first operation. The following replies have consecutive IDs."""
     @_builtins.property
     def first_position(self) -> Global___Position:
-        """The position of the first reply. The following replies have consecutive indexes."""
+        """The position of the first reply. In each following reply, the index of the position is one higher."""
 
     @_builtins.property
     def payloads(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
@@ -2246,9 +2269,9 @@ class Reply(_message.Message):
     id: _builtins.int
     """The ID of the operation."""
     payload: _builtins.bytes
-    """The result. For `create`, `send` and `answer`, the handler's result. For `add`, the tally's value. For `read`, the view. For
-    `watch`, the name under which the document knows this connection, for example in presence values, as a JSON string. Empty
-    for other operations and on error.
+    """The result. For `create`, `send` and `answer`, the handler's result. For `add`, the tally's value. For `read`, the view.
+    For `watch`, a JSON string with the name that identifies this connection to the document, for example in presence values.
+    Empty for other operations and on error.
     """
     @_builtins.property
     def position(self) -> Global___Position:
@@ -2297,8 +2320,8 @@ class Delta(_message.Message):
     view: _builtins.bytes
     """A full view, as a JSON object, which replaces the client's view."""
     base_arguments: _builtins.int
-    """The version of the view arguments that the client's view must have before `patch` is applied. Not meaningful if `view` is
-    set.
+    """The version of the view arguments (see `Watch.arguments_version`) with which the client's view must have been computed
+    before `patch` is applied. Not meaningful if `view` is set.
     """
     arguments: _builtins.int
     """The version of the view arguments after this delta."""

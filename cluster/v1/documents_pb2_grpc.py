@@ -124,8 +124,8 @@ class DocumentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Send(self, request, context):
-        """Sends one message to a document, and returns when the message is committed and its handler has run. Some document types
-        create a document automatically on the first send, read or watch of a key that has never existed.
+        """Sends one message to a document, and returns when the message is committed and its handler has run. If the key has never
+        existed and the document type enables automatic creation, the first send, read or watch creates the document.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -139,15 +139,15 @@ class DocumentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ReadBlob(self, request, context):
-        """Returns the contents of a blob that appears in the caller's view of a document. Returns NOT_FOUND (reason UNKNOWN_BLOB) if
-        the view has no blob with that hash, even if the document contains one.
+        """Returns the contents of a blob (a binary value, such as an image) that appears in the caller's view of a document. Returns
+        NOT_FOUND (reason UNKNOWN_BLOB) if the view has no blob with that hash, even if the document contains one.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Delete(self, request, context):
-        """Deletes a document. The key can be created again, which starts a later epoch.
+        """Deletes a document. A document can be created again under the same key, and then starts in a higher epoch.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -162,9 +162,9 @@ class DocumentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Aggregate(self, request, context):
-        """Evaluates an aggregate over all documents of a space. The result reflects every write that was acknowledged before the call,
-        and includes each document at a single position. Fails with INVALID_REQUEST if the space has no such aggregate, or with
-        PERMISSION_DENIED if the aggregate's gate denies the caller.
+        """Evaluates an aggregate over all documents of a space. The result reflects every write that was acknowledged before the
+        call, and each document contributes its state at exactly one position. Fails with INVALID_REQUEST if the space has no such
+        aggregate, or with PERMISSION_DENIED if the aggregate's gate denies the caller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -172,8 +172,9 @@ class DocumentServiceServicer:
 
     def Find(self, request, context):
         """Lists the documents of a space in the order of a secondary index that an aggregate declares, one page at a time. Each page
-        is a separate read that reflects every write acknowledged before it. Fails with INVALID_REQUEST if the index does not exist
-        or the page specification does not match it, or with PERMISSION_DENIED if the aggregate's gate denies the caller.
+        is a separate read that reflects every write that was acknowledged before that page was requested. Fails with
+        INVALID_REQUEST if the index does not exist or `page` does not match the index. Fails with PERMISSION_DENIED if the
+        aggregate's gate denies the caller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -181,10 +182,10 @@ class DocumentServiceServicer:
 
     def Feed(self, request, context):
         """Returns the next changes to the values that the documents of a space export to an aggregate. The feed first returns every
-        document that exports such a value, and then returns each document again shortly after it changes. Delivery is at least
+        document that exports such a value, and then returns a document again shortly after its value changes. Delivery is at least
         once. Rapid changes may be coalesced, but the latest value is always delivered. Changes are ordered within a document, but
         not across documents. Fails with INVALID_REQUEST if the aggregate does not exist or `after` did not come from that
-        aggregate's feed, or with PERMISSION_DENIED if the aggregate's gate denies the caller.
+        aggregate's feed. Fails with PERMISSION_DENIED if the aggregate's gate denies the caller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -200,18 +201,18 @@ class DocumentServiceServicer:
 
     def Session(self, request_iterator, context):
         """Opens a bidirectional stream that multiplexes operations on many documents. The client's first frame must contain `open`,
-        and may also contain operations. Operations on one document execute in sequence order. There is no order across documents.
-        If the client watches a document and also writes to it, the delta that includes the write arrives before the reply to the
-        write, or in the same frame.
+        and may also contain operations. Writes to one document execute in the order of their sequence numbers. There is no order
+        across documents. If the client watches a document and also writes to it, the delta that includes the write arrives before
+        the reply to the write, or in the same frame.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Sessions(self, request_iterator, context):
-        """Multiplexes the sessions of many users over one stream, for applications that act on behalf of their users. Each session has
-        the guarantees of `Session` and ends independently. The stream itself requires no credentials. Closing it ends all of its
-        sessions. Available only if the gateway sets `Opened.takes_users`.
+        """Multiplexes the sessions of many users over one stream, for applications that act on behalf of their users. Each session
+        has the guarantees of `Session` and ends independently. The stream itself requires no credentials. Closing the stream ends
+        all of its sessions. This method is available only if the gateway sets `Opened.takes_users`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -227,8 +228,8 @@ class DocumentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Refuse(self, request, context):
-        """Declines an ask, which closes it without an answer and passes the reason to the document. In other respects it behaves like
-        `Answer`. Returns INVALID_ARGUMENT if the document runs code that was deployed by a release before 0.3.
+        """Declines an ask. The ask is closed without an answer, and the document receives the reason. In other respects, this method
+        behaves like `Answer`. Returns INVALID_ARGUMENT if the document runs code that was deployed by a release before 0.3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -237,8 +238,8 @@ class DocumentServiceServicer:
     def Work(self, request_iterator, context):
         """Opens a stream on which a worker receives the asks that the documents of a space have addressed to the worker's principal.
         Each ask is leased to the worker, and the leases end when the stream closes. The first frame must contain `open`. Each ask
-        is delivered at least once, so use its ID as the idempotency key for external side effects. Send answers with `Answer` or on
-        a session.
+        is delivered at least once, so use its ID as the idempotency key for external side effects. Answers do not travel on this
+        stream: send them with `Answer` or on a session.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
