@@ -35,15 +35,17 @@ _decode_rows = msgspec.msgpack.Decoder(list[LastRow]).decode
 class BaseEnd(Struct, frozen=True, array_like=True):
     """The manifest of a base backup. It is uploaded last, as the object named `end`.
 
-    objects: the number of checkpoint objects.
-    term: the term of the entry at the base's point, which is the log index up to which every checkpoint is complete.
+    The base's point is the log index up to which every checkpoint in the base is complete.
+
+    objects: the number of objects that hold the base's checkpoints.
+    term: the term of the entry at the base's point.
     through: the highest log index that any checkpoint includes.
     now_ms: the shard's time at `through`.
     start, end: the range of key hashes that the shard owned.
     recovered, lines: the shard's lineage, as in its Raft configuration.
-    packs: the packs that hold its cold documents (`cluster.archive.packs`).
-    began_ms: the shard's time when the base was started; 0 before release 0.4. The base contains all earlier commands, even if
-    the shard had been idle since `now_ms`.
+    packs: the packs that hold the shard's cold documents (`cluster.archive.packs`).
+    began_ms: the shard's time when the base was started; 0 before release 0.4. The base contains all commands before this time,
+    which may be later than `now_ms` if the shard was idle.
     """
 
     objects: int

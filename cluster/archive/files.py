@@ -19,7 +19,7 @@ _NAME: Final = re.compile(r"file/([0-9a-f]{64})/(\d{3,})-(\d{4}-\d\d-\d\d)")
 
 
 class FileName(NamedTuple):
-    """The object name of one piece of a large file.
+    """The object name of one piece of a large file. The archive stores each file as one object per piece.
 
     hash: the SHA-256 of the whole file, in hexadecimal.
     number: the number of the piece within the file, starting at 0.
@@ -49,7 +49,7 @@ class Piece(NamedTuple):
     """The content of one archived piece of a large file.
 
     size: the size of the whole file.
-    parts: the chunks of this piece.
+    parts: the chunks that make up this piece. They are the same chunks in which nodes store the file on disk.
     """
 
     size: int

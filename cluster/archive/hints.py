@@ -19,12 +19,12 @@ _NAMED: Final = re.compile(r"hint/named-([0-9a-f]{64})-(\d{4}-\d\d-\d\d)")
 
 
 class Abandoned(NamedTuple):
-    """An archived marker that informs retention of an unsafe isolation (docs/internals/halts.md).
+    """A marker in the archive that records an unsafe isolation for the archive's retention (docs/internals/halts.md).
 
     An isolation is unsafe if some replica may already have run the isolated command.
 
     first: the entry that contains the isolated command.
-    line, until: the timeline and index of the isolating entry.
+    line, until: the timeline and index of the later entry that isolates the command.
     """
 
     shard: ShardId
@@ -41,7 +41,10 @@ class Abandoned(NamedTuple):
 
 
 class NamedAgain(NamedTuple):
-    """An archived marker that informs retention that, on `day`, a command referenced a large file that was already archived."""
+    """A marker in the archive that records that, on `day`, a command referenced a large file that was already archived.
+
+    Retention reads the marker when it decides whether the file is still needed.
+    """
 
     hash: str
     day: str

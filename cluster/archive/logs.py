@@ -25,12 +25,12 @@ _decode_runs = msgspec.msgpack.Decoder(list[Run]).decode
 
 
 class LogPart(Struct, frozen=True, array_like=True):
-    """The header for one shard's committed entries, `first` to `last`, in a log object.
+    """The header for one shard's committed entries, `first` to `last`, in an archived log object.
 
     Configuration entries are archived with an empty payload, like a new leader's no-op entry.
 
-    recovered, lines: the shard's lineage, as in its Raft configuration. Replay needs it because documents enter a new epoch
-    wherever a new timeline begins.
+    recovered, lines: the shard's lineage, as in its Raft configuration. Replay needs the lineage, because documents enter a new
+    epoch wherever a new timeline begins.
     """
 
     shard: ShardId

@@ -51,10 +51,10 @@ _BASE = re.compile(r"base/(\d{5,})-(\d{4,})/(\d{12,})-([^/]+)-(\d{8,})-(\d{6,})/
 
 
 class LogName(NamedTuple):
-    """The parsed name of a log object.
+    """The parsed name of a log object, which is an object in the archive that holds committed log entries.
 
     day: the UTC date, according to the clocks of the shards' voters.
-    boot: the node's boot count.
+    boot: the boot count of the node that wrote the object.
     number: a consecutive sequence number within that boot.
     """
 

@@ -44,11 +44,13 @@ Index = TypeVar("Index")
 class Header(msgspec.Struct, frozen=True, array_like=True):
     """The header of an archived object.
 
+    The header is followed by the object's content, which is divided into sections called frames.
+
     cluster: the id of the cluster; empty in an encrypted object.
     semantics: the version of the log semantics that the content requires; unset in an encrypted object.
     key: the id of the encryption key; empty if the object is not encrypted.
     sizes: the size of each frame.
-    index: the writer's description of the frames. In an encrypted object, it holds the wrapped key instead.
+    index: the writer's description of the frames. In an encrypted object, this field holds the wrapped encryption key instead.
     """
 
     cluster: str
@@ -98,7 +100,8 @@ class Download(NamedTuple):
     name: the object's name. A name that ends with a hyphen is a prefix, and selects the last matching object.
     decode: converts the object's bytes into the result. It may run in a thread, and may raise ArchiveDamaged.
     cluster: the cluster whose archive to read, or None for the node's own.
-    reader: if set, a function that reads several objects and returns the result. `name` then only identifies the request.
+    reader: if set, a function that reads several objects and returns the result. `name` then serves only as the ID of the
+    request.
     """
 
     name: str

@@ -25,7 +25,7 @@ _encode = msgspec.msgpack.Encoder().encode
 class Pack(NamedTuple):
     """The content of a pack: the checkpoints of several cold documents.
 
-    rows: the last history row of most of the documents. Packs from early releases have none.
+    rows: for most of these documents, the last row of the document's history. Packs from early releases have no rows.
     """
 
     records: Records

@@ -71,7 +71,7 @@ class Needed(NamedTuple):
     """The set of archived objects that retention must keep.
 
     oldest: the oldest needed base of each shard. A shard that is not listed needs all its objects.
-    day: everything shipped on or after this day is needed.
+    day: all objects that were uploaded on or after this day are needed.
     packs: the packs that the needed bases reference.
     packs_day: all packs from this day onward are needed.
     files_day: all large files from this day onward are needed.

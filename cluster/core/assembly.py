@@ -65,10 +65,10 @@ class CoreDependencies:
     generation: the boot counter. It must be durable before any message is sent.
     power_lost_before: the latest generation that followed a power loss, or 0. Unsynced writes of earlier generations may be
     lost.
-    first_nodes, shard_count, replication_factor: define the initial shard map, which applies until the system shard replaces
-    it. `first_nodes` is empty if the cluster metadata is already on disk.
-    peers: the other nodes. This list applies only until the cluster metadata lists the nodes, and defaults to the other
-    `first_nodes`.
+    first_nodes, shard_count, replication_factor: the inputs of the initial shard map, which applies until the system shard
+    provides a newer one. `first_nodes` is empty if the cluster metadata is already on disk.
+    peers: the other nodes, by default those in `first_nodes`. The node uses this list only until the cluster metadata lists the
+    nodes.
     cache_bytes_max: the document cache size for all shards combined.
     commands_max: the maximum number of commands per log entry.
     clock: returns monotonic milliseconds.

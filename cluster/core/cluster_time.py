@@ -21,7 +21,7 @@ AHEAD_MS: Final = 1_000.0
 
 
 class ClusterTime:
-    """This node's view of cluster time, which follows the wall clocks but never decreases.
+    """This node's estimate of cluster time, which follows the wall clocks but never decreases.
 
     All `now_ms` arguments are monotonic times.
 

@@ -28,13 +28,14 @@ class CoreConfig:
     """The tunable settings of the node core.
 
     heartbeat_ms: the interval between heartbeat rounds.
-    election_timeout_ms: the election timeout. A node also gives up leadership if a disk write takes longer.
-    step_slice_ms, apply_slice_ms: the time slices after which Raft and apply yield to heartbeats and new messages.
+    election_timeout_ms: the election timeout. A node also gives up leadership if a disk write takes longer than this timeout.
+    step_slice_ms, apply_slice_ms: how long Raft processing and the applying of entries, respectively, may run before they yield
+    to heartbeats and new messages.
     snapshot_bytes_per_second: the combined rate limit for sending snapshots and history to all peers.
     snapshot_chunk_bytes: the size of one snapshot chunk.
     placement: the rules for automatic placement, or None for manual placement only.
     archive: the archive settings, or None if the cluster has no archive.
-    log_kept_ms: a log entry that is no longer needed is kept for at least this long, and at most twice as long.
+    log_kept_ms: the minimum time for which a log entry is kept once it is no longer needed. The maximum is twice this time.
     history_ms: the age after which commands may be deleted from a document's history.
     uploads_kept_ms: the time after which an uploaded file that no document references is deleted.
     ring_pause_ms: the minimum interval between two runs of a shard's scheduled work, such as alarms, so that one shard's

@@ -25,7 +25,10 @@ WorkFor = Callable[["ShardReplica"], AbstractContextManager[None]]
 
 
 class Reporter(Protocol):
-    """Reports halted replicas and contained exceptions to operators. It may re-raise an exception to stop the node."""
+    """Reports halted replicas to operators, along with exceptions that were confined to one replica or connection.
+
+    It may re-raise an exception to stop the node.
+    """
 
     def halted(self, shard: ShardId, cause: str, error: Exception | None) -> None:
         """Report a halted replica. `error` is the unexpected exception that caused the halt, if any."""
@@ -37,9 +40,10 @@ class Reporter(Protocol):
 
 
 class NodeWide:
-    """A context manager for code that changes node-wide state, and whose exceptions must therefore not be contained.
+    """A context manager for code that changes node-wide state. An exception in such code must stop the node.
 
-    Such code may run in the middle of work for a single replica or connection.
+    Such code may run in the middle of work for a single replica or connection, where an exception would otherwise stop only
+    that replica or connection.
 
     error: the exception that escaped from such a block, if any.
     """
@@ -58,7 +62,8 @@ class NodeWide:
 class Containment:
     """Decides whether an unexpected exception can be confined to one replica or connection, or must stop the node.
 
-    reporter: receives contained exceptions. It is None in simulations and tests, where any unexpected exception ends the run.
+    reporter: receives the exceptions that were confined. It is None in simulations and tests, where any unexpected exception
+    ends the run.
     """
 
     def __init__(self) -> None:

@@ -31,9 +31,9 @@ class CoreContext:
     barred: fenced nodes, which were declared permanently lost. Their frames are dropped (see
     `cluster.core.replicas.quorum_recovery`).
     turn: collects the writes, messages and responses of the current turn.
-    slice: starts a time slice, optionally with a length in milliseconds, and returns a function that reports whether it has
-    expired. Once it has expired, a component defers its remaining work to the next turn, so that messages and heartbeats are
-    not delayed.
+    slice: starts a time slice, optionally with a length in milliseconds, and returns a function that reports whether the slice
+    has expired. Once the slice has expired, a component defers its remaining work to the next turn, so that messages and
+    heartbeats are not delayed.
     replica_changed: updates state that depends on a replica, such as timers and the list of shards that this node leads. Call
     it whenever a replica handles an event outside the regular phases of a turn.
     work_for: a context manager to wrap around all work for one replica, so that an unexpected exception halts only that

@@ -109,7 +109,7 @@ _USUAL: Final = frozenset((RaftItem, AppliedItem, ForwardItem, AnswerItem))
 
 
 class Scope(Enum):
-    """The state that handling a peer's message may modify, and that an exception may therefore leave inconsistent."""
+    """The part of a node's state that handling a peer's message may modify, and that an exception may leave inconsistent."""
 
     REPLICA = auto()
     """The local replica of the item's shard. An exception halts the replica."""
@@ -125,8 +125,8 @@ REPLICA, PEER, NODE = Scope
 class Row(NamedTuple):
     """An entry in the dispatch table, which defines how peer messages (items) of one type are validated and handled.
 
-    identified: whether items are ignored until the sender's identity is verified (see `cluster.core.heartbeats`). This keeps a
-    node whose disk was wiped from acting for its former replicas.
+    identified: whether items are ignored until the sender's identity is verified (see `cluster.core.heartbeats`). Otherwise, a
+    node whose disk was wiped could send messages in the name of its former replicas.
     check: runs before `handle`, and raises InvalidRequest for values out of range. None if all values are harmless or if
     `handle` validates the item.
     """

@@ -53,7 +53,8 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     store_id: identifies the sender's data directory.
     digest: the digest of the leader list, which is the list of the shards that the sender leads.
     led: the leader list, or None if the receiver should already have it.
-    urgent: whether a read is waiting for the reply. If not, the receiver may delay the reply until its own next round.
+    urgent: whether a read is waiting for the reply. If not, the receiver may delay the reply until it sends its own next
+    heartbeat.
     decided: the version of the sender's cluster metadata.
     lacks_code: whether the sender is missing code that it may still be able to fetch from a peer.
     """
@@ -71,11 +72,12 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
 class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
     """The acknowledgement of a heartbeat round.
 
-    list_needed: whether the replying node is missing the leader list (the Raft groups that the heartbeat's sender leads) that
-    matches the heartbeat's digest.
+    A heartbeat carries a digest of its sender's leader list, which names the Raft groups that the sender leads.
+
+    list_needed: whether the replying node does not have the leader list that matches the digest.
     exceptions: the groups in that list that are not acknowledged, because the replying node has a higher durable term in them.
-    promise_ms: for how long the replying node promises not to vote for another leader in the listed groups, or 0 without
-    leases.
+    promise_ms: for how long the replying node promises not to vote for another candidate in the listed groups, or 0 if leader
+    leases are disabled.
     wall_ms: the replying node's wall clock, or 0 if unknown.
     cluster_ms: the replying node's cluster time if that is ahead of the wall clocks, or 0.
     """
@@ -93,9 +95,9 @@ class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
 class Fenced(Struct, frozen=True, array_like=True, tag=3):
     """A message that orders the receiving node to stop because its identity is no longer valid.
 
-    known_store_id: the store ID that the sender has on record for the receiver's name, if the receiver's own ID differs. The
-    receiver then has a different data directory, so it is a new node and must not use that name. The field is empty if the
-    reason is instead that the receiver was declared permanently lost and its shards were recovered without it.
+    known_store_id: the ID of the data directory that the sender has on record for the receiver's name. It is set if the
+    receiver has a different data directory, and is therefore a new node that must not use that name. It is empty if the
+    receiver is fenced for the other reason: it was declared permanently lost, and its shards were recovered without it.
     """
 
     known_store_id: bytes
@@ -120,7 +122,8 @@ LivenessMessage = Heartbeat | HeartbeatReply | Fenced
 class Repeatable(NamedTuple):
     """The latest heartbeat round, in a form that can be resent while this node's event loop is stalled.
 
-    It can be resent only to peers that already have the round's list of the shards that this node leads.
+    Each round refers to a list of the shards that this node leads. The round can be resent only to peers that already have that
+    list.
     """
 
     peers: tuple[NodeId, ...]
@@ -137,8 +140,8 @@ class News:
 
     nodes: peers that became silent, stopped acknowledging, recovered or restarted.
     restarted: the subset of `nodes` that restarted, and thus lost all volatile state.
-    shards: Raft groups that a peer or this node no longer lists as led by it, or that a peer has started to exclude from its
-    acknowledgements.
+    shards: the Raft groups that a node, this one or a peer, no longer lists among the groups that it leads. Also the groups
+    that a peer has started to exclude from its acknowledgements.
     """
 
     nodes: set[NodeId] = field(default_factory=set)
@@ -160,15 +163,15 @@ class _Peer:
     listed: the latest list received, even if it is no longer valid because a newer one is in flight.
     denied: the exceptions in this node's replies.
     denied_at: the digest and the version of the local terms from which `denied` was computed.
-    promised: for each group that the peer no longer lists, the term and time of this node's last promise not to vote against
-    the peer.
-    round: the round of the latest heartbeat.
+    promised: for each group that the peer no longer lists, the term and time of this node's last promise not to vote for
+    another candidate in that group.
+    round: the round number of the latest heartbeat.
     repeated_ms: when a repeated heartbeat last arrived, which indicates that the peer was stalled.
 
     For this node's heartbeats and the peer's replies:
 
     sent_list: the digest of the list that was last sent to the peer.
-    asked_ms: the send time of the first heartbeat since the peer last replied. A late reply counts too. Set only while
+    asked_ms: the send time of the first heartbeat since the peer last replied, even if that reply was late. Set only while
     `responds` is true.
     acking: whether the peer acknowledged a round within the last election timeout.
     acked: the latest acknowledged round and its send time.
@@ -233,10 +236,10 @@ class _Peer:
 class NodeLiveness:
     """A node's failure detector, which tracks the heartbeats of its peers and builds its own heartbeats and replies.
 
-    promise_ms: the shortest election timeout of the local replicas, or 0 without leases. Each acknowledgement promises not to
-    vote for another leader for this long.
-    standstill_ms_max: the maximum total duration of local stalls that is not counted as silence of the peers. See
-    `stood_still`.
+    promise_ms: the shortest election timeout of the local replicas, or 0 if leader leases are disabled. With each
+    acknowledgement of a heartbeat, this node promises not to vote for another candidate for this long.
+    standstill_ms_max: while this node is stalled, it cannot receive heartbeats, so that time does not count as silence of its
+    peers. This is the maximum total time that is discounted. See `stood_still`.
     """
 
     def __init__(

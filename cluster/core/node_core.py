@@ -104,7 +104,7 @@ class NodeCore:
 
     peers: the other nodes of the cluster.
     held: the persistent metadata of each current or former local replica.
-    open_held: opens such a replica from disk.
+    open_held: opens one of those replicas from disk.
     blank: whether this node's store replaces one that was lost.
     barred: fenced nodes, which were declared permanently lost.
     stores: the store ID of each peer, which identifies its data directory.

@@ -41,14 +41,15 @@ _DIVERGENCES = b"\x00divergences"
 class Held(Struct, frozen=True, array_like=True):
     """The persistent metadata of a node's replica of one shard. It outlives the replica.
 
-    shard: the shard as of the replica's creation or the latest split.
+    shard: the shard's description as of the replica's creation or the latest split.
     replica: the replica's ID, or 0 if the node no longer has one.
     highest: the highest replica ID that the node has ever hosted for this shard.
-    first: the initial configuration for an empty log.
+    first: the Raft configuration that applies while the log is empty.
     term: the lowest leader term that this node acknowledges.
     lost: the ID of a local replica that lost its log and whose replacement is not a voter yet. Otherwise 0.
     why: how the log was lost.
-    reserve: whether the replica in `lost` is a reserve, and did not lose its log. A recovery removed it, but its data is kept.
+    reserve: whether the replica in `lost` is a reserve instead of a replica that lost its log. A recovery removed the reserve
+    from its shard, but the node keeps its data.
     halted_at: the index of the entry whose command halted this reserve, or 0.
     """
 
@@ -64,9 +65,10 @@ class Held(Struct, frozen=True, array_like=True):
 
 
 class Phase(IntEnum):
-    """The progress of moving a reserve replica's data from its shard's storage keys to separate ones, or back.
+    """The progress of moving a reserve replica's data from its shard's storage keys to separate keys, or back.
 
-    The complete copy is under the shard's keys during LEAVING, and under `keys.aside` otherwise.
+    During LEAVING, the complete data is under the shard's keys. In the other phases, it is under the separate keys
+    (`keys.aside`).
     """
 
     LEAVING = 1
@@ -84,7 +86,7 @@ class Aside(Struct, frozen=True, array_like=True):
 class Agreed(Struct, frozen=True, array_like=True):
     """One shard's part of a quorum recovery plan that this node has accepted: the stored form of a `Continuation`.
 
-    extent: the timeline, term and index at which the log of the shard's recovery source ends.
+    extent: the timeline, term and index at the end of the log from which the shard is recovered.
     """
 
     shard: ShardId
@@ -203,7 +205,8 @@ def remember_divergence_reports(batch: Batch, reports: list[Divergence]) -> None
 class HeldShards(MutableMapping[ShardId, Held]):
     """A map from each shard with a current or former local replica to that replica's persistent metadata.
 
-    Values stay encoded to save memory: there can be thousands, and they are needed only when replicas are created or removed.
+    Values stay encoded to save memory: there can be thousands of values, and they are needed only when replicas are created or
+    removed.
     """
 
     __slots__ = ("_encoded",)

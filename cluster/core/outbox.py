@@ -27,7 +27,7 @@ from cluster.storage.engine import Batch
 class Ready(Struct):
     """The output of the node core: a batch to write, frames to send and responses to deliver.
 
-    `cluster.core.node_core` describes how the I/O layer that drives the core must process it.
+    `cluster.core.node_core` describes how the I/O layer must process this output.
 
     write: the batch's sequence number, or 0 if there is no batch.
     """
@@ -59,8 +59,8 @@ class Outbox:
     """Builds the node core's output, and holds back messages until the writes that they depend on are durable.
 
     liveness: messages for the liveness connections, sent with the next output.
-    resets: peers that must be notified that responses to them may have been lost.
-    written: the number of the latest emitted batch.
+    resets: the peers that must be notified that some of this node's responses to them may have been lost.
+    written: the sequence number of the latest write batch that was output.
     """
 
     def __init__(self, context: CoreContext, files: Files, streams: Streams) -> None:

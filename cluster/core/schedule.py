@@ -37,9 +37,9 @@ class Schedule:
     ready: replicas with messages, operations or a due timer.
     to_apply: replicas with committed entries or pending responses.
     reading: replicas with reads that are waiting for an acknowledged heartbeat round.
-    moved: replicas that were active since the last housekeeping pass began, or that need the next one.
+    moved: replicas that the next housekeeping pass must visit, for example because they were active since the last pass began.
     untidy: replicas that the current housekeeping pass has yet to visit.
-    watched: replicas that had viewers, or could gain some, when they were last checked.
+    watched: replicas that had viewers, or could gain viewers, at the last check.
     standing: replicas that are campaigning.
     expect: converts a shard's time to local wall-clock time.
     work_for: a context manager that confines an unexpected exception to one replica (see `CoreContext`).

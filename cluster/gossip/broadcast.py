@@ -15,7 +15,7 @@ from cluster.ids import NodeId
 
 
 class NewsClass(enum.IntEnum):
-    """The class of a gossip update, which determines its reserved share of a packet."""
+    """The class of a gossip update. Each class has a reserved share of the space in a packet."""
 
     MEMBERSHIP = 0
     HINTS = 1
@@ -29,7 +29,10 @@ MISSES_MAX: Final = 8
 
 
 class _Queue:
-    """The pending gossip updates of one class, at most one per member. Tier n holds those sent n times, newest last."""
+    """The pending gossip updates of one class, at most one per member.
+
+    They are grouped into tiers. Tier n holds the updates that have been sent n times, newest last.
+    """
 
     __slots__ = ("_tiers", "tier_of")
 

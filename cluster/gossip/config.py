@@ -31,21 +31,25 @@ class GossipConfig:
     probe_interval_ms: SWIM's protocol period. All detection times are multiples of it.
     probe_interval_ms_heard: the probe interval for a member that is in continuous contact over the Raft connections. It applies
         only while the member is not suspected and this node is healthy.
-    probe_timeout_ms: the ack timeout of a direct ping. At most half the period, because indirect pings need the rest.
-    indirect_probes: the number of helpers that are asked to ping (k in the paper).
+    probe_timeout_ms: the ack timeout of a direct ping. At most half the protocol period, because indirect pings need the rest.
+    indirect_probes: the number of other members (helpers) that are asked to ping on this node's behalf (k in the SWIM paper).
     suspicion_multiplier, suspicion_multiplier_max: the minimum suspicion timeout is `suspicion_multiplier` * max(1, log10 n)
-        periods in a cluster of n members. With a single accuser, the timeout is `suspicion_multiplier_max` times that minimum.
-        The default minimum is two seconds in a small cluster, so a process that pauses for that long can still refute the
-        suspicion.
+        periods in a cluster of n members. With a single accuser (a node whose own probe failed), the timeout is
+        `suspicion_multiplier_max` times that minimum. The default minimum is two seconds in a small cluster, so a process that
+        pauses for that long can still refute the suspicion.
     confirmations: the number of additional accusers that reduce the suspicion timeout to its minimum.
     gossip_interval_ms, gossip_fanout: how often updates are sent independently of probes, and to how many members.
-    transmit_multiplier: each node sends an update multiplier * ceil(log10(n + 1)) times, or more in small clusters.
-    sync_interval_ms: the interval of anti-entropy with a random member. It grows above 32 members.
-    reconnect_interval_ms, reconnect_interval_ms_max: the backoff between attempts to reach a dead member or a missing seed, so
-        that partitions heal without an operator. The backoff starts at a fraction of `reconnect_interval_ms` and doubles up to
-        the maximum.
-    accusation_interval_ms: the minimum interval at which this node tells a sender that it considers that sender dead.
-    dead_retention_ms: how long dead members are remembered and retried. They are shared with other nodes for half that time.
+    transmit_multiplier: in a cluster of n members, each node sends an update `transmit_multiplier` * ceil(log10(n + 1)) times.
+        In small clusters, it may send the update more often.
+    sync_interval_ms: the interval of anti-entropy with a random member. In clusters of more than 32 members, the interval grows
+        with the cluster's size.
+    reconnect_interval_ms, reconnect_interval_ms_max: the backoff between attempts to reach a dead member or a missing seed.
+        These attempts let the cluster recover from a partition without an operator. The backoff starts at a fraction of
+        `reconnect_interval_ms` and doubles up to the maximum.
+    accusation_interval_ms: if a member that this node considers dead sends a packet, this node informs the member of its death.
+        This is the minimum interval between such notices.
+    dead_retention_ms: how long this node remembers a dead member and tries to reach it. For the first half of that time, it
+        also shares the member's record with other nodes.
     """
 
     probe_interval_ms: int = 400
@@ -113,7 +117,8 @@ class GossipConfig:
 class Profile:
     """The mode of the failure detector: whether the cluster counts as small. The mode switches with hysteresis.
 
-    In a small cluster, every member is probed in every period, and two accusers are needed to declare a member dead.
+    In a small cluster, every member is probed in every period, and a member is declared dead only if the probes of two nodes
+    have failed.
     """
 
     __slots__ = ("small",)

@@ -99,7 +99,7 @@ FORGET_INTERVAL_MS: Final = 60_000
 class Gossip:
     """One node's SWIM state machine, which detects failures and maintains the node's view of cluster membership.
 
-    seeds: the addresses of other nodes. A seed that is not a live member is retried indefinitely.
+    seeds: the addresses of other nodes. This node keeps trying to reach any seed that is not a live member.
     source: the only source of randomness. The same random seed and the same events produce the same output.
     """
 

@@ -27,7 +27,7 @@ class Datagram:
 
 @dataclass(frozen=True, slots=True)
 class StreamRequested:
-    """An incoming gossip request, which another node sent over a stream. `stream` identifies it in the StreamReply."""
+    """An incoming gossip request, which another node sent over a stream. The StreamReply must carry the same `stream` ID."""
 
     stream: int
     data: bytes
@@ -57,13 +57,13 @@ class Tick:
 class Awake:
     """A hint that the process is already awake, so a protocol period that is due soon can start now.
 
-    This saves an idle node a separate wakeup. The average period is unchanged.
+    An idle node then does not have to wake up again to start the period. The average period is unchanged.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class SetHints:
-    """A request to gossip this node's shard leadership hints. `step` raises TooLarge if they are too long."""
+    """A request to gossip this node's hints about shard leadership. `step` raises TooLarge if the hints are too long."""
 
     hints: bytes
 
@@ -128,7 +128,8 @@ class Removed:
 class Stalled:
     """A report that this process was stalled for `duration_ms`, ending now.
 
-    Suspicion timers are extended by that time, and probes in flight make no accusation.
+    Suspicion timers are extended by that time, and a probe that was in flight during the stall does not make its target a
+    suspect.
     """
 
     duration_ms: int
@@ -171,7 +172,7 @@ class MemberView:
     """An immutable snapshot of this node's view of one cluster member.
 
     since_ms: when the member entered `state`, on this node's clock.
-    accusers: the nodes that accused it, if it is suspect or dead.
+    accusers: if the member is suspect or dead, the nodes whose own probes of it failed.
     hints, load: the latest values that the member published, or empty and None if there are none.
     """
 
@@ -202,8 +203,8 @@ class MemberChange:
 class Cut:
     """A batch of changes to the published membership, which is the member list that the rest of the node sees.
 
-    Changes are collected for about 100 ms, and flapping is damped. A member that restarts within one batch appears only in
-    `Effects.changes`.
+    Changes are collected for about 100 ms, and flapping is damped. If a member goes down and restarts within one batch, the
+    batch omits it, and only `Effects.changes` reports the restart.
 
     number: increases by one with each batch.
     up: the members that joined or returned. Suspects count as up.
@@ -240,8 +241,9 @@ class Effects:
 
     changes: every change in this node's view of a member.
     cut: a batch of changes to the published membership, if one is due.
-    foreign: the protocol versions of a sender whose packet this release cannot read.
-    data_paths: the members that do not respond to pings. The caller responds with a `DataPath` event for each.
+    foreign: if a packet arrived that this release cannot read, the protocol versions that its sender supports.
+    data_paths: the members that do not respond to pings. For each, the caller reports in a `DataPath` event whether the Raft
+    connections still reach that member.
     superseded_by: if other nodes know of a newer process with this node's ID, the generation of that process. Otherwise 0.
     """
 

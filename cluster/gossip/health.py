@@ -12,9 +12,12 @@ STALL_MS_MIN: Final = 100
 class LocalHealth:
     """Lifeguard's local health score, from 0 (healthy) to SCORE_MAX. The probe period and timeout are multiplied by score + 1.
 
-    Each acknowledged probe lowers the score by 1. The score rises by 1 whenever a probe without helpers fails, a helper does
-    not respond, this node has to refute a suspicion, or this process stalls. A helper is a member that pings on this node's
-    behalf.
+    Each acknowledged probe lowers the score by 1. The score rises by 1 whenever:
+
+    - a helper, which is a member that pings on this node's behalf, does not respond;
+    - a probe that used no helpers fails;
+    - this node has to refute a suspicion;
+    - this process stalls.
     """
 
     __slots__ = ("_counted_ms", "score", "stalled_ms", "stalls")

@@ -32,8 +32,8 @@ class Episode:
     """A recorded change in a member's state, which shows operators which nodes accused the member and why.
 
     at_ms: the time on this node's clock.
-    teller: the node whose packet reported the change, or this node for its own probes and timers.
-    accusers: the accusers, with the paths that each one tried.
+    teller: the node whose packet reported the change. It is this node if one of its own probes or timers caused the change.
+    accusers: the nodes whose probes of the member failed, with the network paths that each one tried.
     generation, incarnation: the member's identity at that time.
     """
 
@@ -53,7 +53,8 @@ def extended(episodes: tuple[Episode, ...], episode: Episode) -> tuple[Episode, 
 class PathsView:
     """A snapshot of a member's reachability over each network path.
 
-    datagram, stream, data: whether the path worked when it was last tried, or None if it never was.
+    datagram, stream, data: whether each path worked when it was last tried, or None if it was never tried. `data` stands for
+    the Raft connections.
     rtt_ms: the smoothed round-trip time, or None before the first ack.
     """
 
@@ -148,7 +149,7 @@ class Member:
 class OpinionCounters:
     """The counts of member state transitions that this node has observed since startup.
 
-    returned: the members that were declared dead although their process was alive.
+    returned: the number of times that a member was declared dead although its process was alive.
     """
 
     suspected: int = 0

@@ -83,7 +83,8 @@ class Address(Struct, frozen=True, array_like=True):
 class Tags(Struct, frozen=True, array_like=True):
     """The labels of a node, which are empty if unset.
 
-    host, zone: its failure domains. Placement spreads replicas across both, and accusers are counted per zone.
+    host, zone: its failure domains. Placement spreads replicas across both hosts and zones, and gossip counts a suspect's
+    accusers per zone.
     version: the release that it runs.
     """
 
@@ -136,7 +137,7 @@ class Alive(Struct, frozen=True, array_like=True, tag=5):
 class Suspect(Struct, frozen=True, array_like=True, tag=6):
     """An update stating that a member is suspected of having failed.
 
-    accusers: the nodes whose own probes failed. A suspicion counts as confirmed only by distinct accusers.
+    accusers: the nodes whose own probes of the member failed. Only additional, distinct accusers confirm a suspicion.
     """
 
     node: Node
@@ -179,9 +180,9 @@ class Load(Struct, frozen=True, array_like=True, tag=13):
     map_version, members_epoch: the versions of its shard map and its member list.
     leaders, replicas: the number of shards that it leads, and the number of replicas that it hosts.
     cpu_permille, disk_permille: its CPU and disk utilization.
-    disk_free_mib: the free space on its data disk. Below `disk_free_mib_min`, it rejects commands.
+    disk_free_mib: the free space on its data disk. The member rejects commands while this is below `disk_free_mib_min`.
     memory_mib, memory_free_mib: the memory that it uses, and the memory available to it.
-    clients: the number of sessions that its gateway serves. It is also None while the node should receive no new clients.
+    clients: the number of sessions that its gateway serves, or None while the member should receive no new clients.
     files_short: whether it rejects new connections because it is low on file descriptors.
     """
 
@@ -211,7 +212,7 @@ class Ping(Struct, frozen=True, array_like=True, tag=1):
 
 
 class Ack(Struct, frozen=True, array_like=True, tag=2):
-    """The acknowledgement of a Ping, sent by the probed process or relayed by a helper."""
+    """The acknowledgement of a Ping, sent by the probed process or relayed by a member that pinged on the prober's behalf."""
 
     sequence: Sequence64
     node: Node
@@ -219,10 +220,10 @@ class Ack(Struct, frozen=True, array_like=True, tag=2):
 
 
 class PingRequest(Struct, frozen=True, array_like=True, tag=3):
-    """A request that a helper ping a member on the sender's behalf (SWIM's ping-req).
+    """A request that the receiver (the helper) ping a member on the sender's behalf (SWIM's ping-req).
 
-    patience_ms: how long the helper waits for an ack before it sends a Nack. The sender sets it, because a nack is useless
-        after the end of the sender's protocol period.
+    patience_ms: how long the helper waits for an ack before it sends a Nack. The sender chooses this time, because a nack is
+        useless after the end of the sender's protocol period.
     """
 
     sequence: Sequence64
@@ -233,7 +234,10 @@ class PingRequest(Struct, frozen=True, array_like=True, tag=3):
 
 
 class Nack(Struct, frozen=True, array_like=True, tag=4):
-    """A helper's report that it received no ack, which shows that the prober's own network works (Lifeguard)."""
+    """A member's report that the ping that it sent on a prober's behalf was not acknowledged (Lifeguard).
+
+    Receiving the report shows the prober that its own network works.
+    """
 
     sequence: Sequence64
 
@@ -249,7 +253,7 @@ class DigestEntry(Struct, frozen=True, array_like=True):
 
 
 class SyncRecord(Struct, frozen=True, array_like=True):
-    """The full record of one member, as transferred by anti-entropy. `age_ms` is how long it has been in its state."""
+    """The full record of one member, as transferred by anti-entropy. `age_ms` is the time since its state last changed."""
 
     alive: Alive
     state: State
@@ -267,6 +271,8 @@ Names = Annotated[list[Node], Meta(max_length=RECORDS_MAX)]
 class SyncRequest(Struct, frozen=True, array_like=True, tag=9):
     """The first message of an anti-entropy exchange, with the sender's own record and bucket hashes.
 
+    The member table is divided into buckets, and the two nodes compare the hash of each bucket.
+
     known: the number of members in the sender's table.
     """
 
@@ -276,10 +282,10 @@ class SyncRequest(Struct, frozen=True, array_like=True, tag=9):
 
 
 class SyncReply(Struct, frozen=True, array_like=True, tag=10):
-    """The response to a SyncRequest, with the digest entries of the buckets that differ.
+    """The response to a SyncRequest, which summarizes each member in the buckets whose hashes differ between the two nodes.
 
     buckets: a bitmask of those buckets.
-    records: the full table, which is sent instead if the requester knows no members.
+    records: the full member table, which is sent instead of the summaries if the requester knows no members.
     more: whether some records did not fit, in which case the requester syncs again.
     """
 

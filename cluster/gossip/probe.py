@@ -36,9 +36,10 @@ RELAYS_MAX: Final = 1024
 
 
 class ProbeSchedule:
-    """A round-robin schedule over a shuffled member list, which visits each member within 2n - 1 periods (SWIM, section 4.3).
+    """A round-robin probe schedule over a shuffled list of n members (SWIM, section 4.3).
 
-    A new member is inserted at a random position, so that nodes do not all probe it at the same time.
+    It visits each member within 2n - 1 protocol periods. A new member is inserted at a random position, so that nodes do not
+    all probe it at the same time.
     """
 
     __slots__ = ("_listed", "_next", "_order", "_random")
@@ -77,7 +78,7 @@ class ProbeSchedule:
 class Probe:
     """The state of a SWIM probe in progress.
 
-    deadline_ms: when the direct ping times out. Once it has, this is the deadline of the whole probe.
+    deadline_ms: when the direct ping times out. After that timeout, the field holds the deadline of the whole probe.
     paths: the paths that have been tried without success.
     stalled: whether this process stalled during the probe.
     """

@@ -26,7 +26,7 @@ FLAP_FORGIVEN_MS: Final = 120_000
 
 
 class _Flaps:
-    """A decaying count of a member's recent deaths, which determines its hold-down time."""
+    """A decaying count of a member's recent deaths, which determines its hold-down time for flap damping."""
 
     __slots__ = ("deaths", "last_ms")
 
@@ -49,8 +49,8 @@ class StabilityFilter:
 
     published: the published state of each member: ALIVE, DEAD or LEFT. Suspects count as alive.
 
-    Invariant: the published state differs from this node's view only for members in `_pending`, which wait for the next batch,
-    and in `_held`, which have flapped and wait for their hold-down time to end.
+    Invariant: the published state differs from this node's view only for the members in `_pending` and `_held`. Those in
+    `_pending` wait for the next batch. Those in `_held` have flapped, and wait for their hold-down time to end.
     """
 
     __slots__ = ("_first_ms", "_flaps", "_held", "_last_ms", "_number", "_pending", "published")

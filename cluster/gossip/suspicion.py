@@ -21,7 +21,7 @@ class Suspicion:
 
     Every node that learns of a suspicion runs its own timer, so the suspect is declared dead even if its accuser dies.
 
-    expected: the number of additional accusers that can shorten the timeout.
+    expected: the number of additional accusers (nodes whose own probes fail) that can shorten the timeout.
 
     Invariants: there are at most ACCUSERS_MAX accusers. The timeout is between min_ms and max_ms, or infinite while too few
     accusers agree. The deadline is extended only by `postpone`, or by a change in the set of members that could confirm the

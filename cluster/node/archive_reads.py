@@ -30,7 +30,7 @@ PATIENCE_S: Final = 4.0
 class ArchiveReads:
     """A thread pool that reads from the archive.
 
-    archiver: the archiver of the loop's node core.
+    archiver: the node core's archiver.
     store: this cluster's directory in the archive.
     """
 

@@ -37,7 +37,7 @@ Outcome = Created | Exception
 class Archiving:
     """The background uploader of a node's archive objects.
 
-    archiver: the archiver of the loop's node core.
+    archiver: the node core's archiver.
     store: this cluster's directory in the archive.
     deletes: whether retention deletes objects from the archive.
     """

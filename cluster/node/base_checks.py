@@ -21,9 +21,10 @@ from cluster.storage.keys import document_of
 
 
 class BaseChecks:
-    """The verifier of base backups for one retention run.
+    """The verifier of base backups during one run of the archive's retention.
 
-    If several bases reference the same bundle, it reads that bundle only once. The same holds for packs that have a digest.
+    If several bases reference the same bundle, it reads that bundle only once. It also reads a pack only once, provided that
+    the pack has a digest.
     """
 
     def __init__(self, archive: Archive) -> None:

@@ -25,8 +25,8 @@ class CallTimes:
     """A latency histogram, such as the one for all client calls of a node.
 
     total_ms: the sum of all recorded latencies.
-    refused: the number of calls rejected with a retryable error (no leader, capacity or quorum). They are excluded from the
-    histogram, because fast rejections would skew it.
+    refused: the number of calls rejected with a retryable error (no leader, no capacity or no quorum). They are excluded from
+    the histogram, because fast rejections would skew it.
     """
 
     def __init__(self) -> None:

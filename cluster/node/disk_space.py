@@ -70,8 +70,8 @@ class DiskSpace:
     scrub: called while there is enough space; see `RocksEngine.scrub`.
     refusal: why commands are being rejected, or empty.
     exhausted: why the node has stopped appending to its logs, or empty.
-    entries_bytes: while the disk is exhausted, how many bytes the node may still append before the next check. This budget is
-    only for entries that shards cannot do without.
+    entries_bytes: while `exhausted` is set, how many bytes of log entries the node may still append before it next checks the
+    disk. This allowance is only for entries that shards cannot do without.
     may_tidy: whether space is low, but sufficient for the writes that are needed to free more space.
     """
 

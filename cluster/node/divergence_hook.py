@@ -25,7 +25,7 @@ def loader_for(node: NodeId, hook: str) -> BundleLoader:
 
 
 class LeakingInstance(DocumentInstance):
-    """A document instance that replaces `marker` in each payload with the result of `leak`."""
+    """A document instance, used to test divergence, that replaces `marker` in each payload with the result of `leak`."""
 
     __slots__ = ("leak", "marker")
     leak: Callable[[], str]

@@ -35,8 +35,8 @@ STUCK_SIGNAL: Final = signal.SIGPROF
 class Guard:
     """A per-process limiter of the CPU time and memory of document code. It is inactive until installed.
 
-    time_ms, memory_bytes: the CPU time and memory that one command or read may use, in addition to the time that its metered
-    steps account for. Both limits are multiplied by `METER.patience`.
+    time_ms, memory_bytes: the CPU time and memory that one command or read may use. Both limits are multiplied by
+    `METER.patience`. On top of `time_ms`, the code is allowed a fixed CPU time for each step that it was charged.
     stuck_ms: the CPU time after which the process is killed if the node core is stuck in native code and does not return to
     Python.
     """

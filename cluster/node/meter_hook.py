@@ -13,7 +13,7 @@ _BUDGET: Final = 1 << 50
 
 
 class _FreeMeter(Meter):
-    """A meter whose budget never decreases. It can still be disarmed, or exhausted by another limit."""
+    """A step meter whose budget never decreases. It can still be turned off, and exceeding another limit still exhausts it."""
 
     __slots__ = ()
 

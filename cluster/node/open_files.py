@@ -21,13 +21,14 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OpenFiles:
-    """The file descriptor budget of each consumer.
+    """The number of file descriptors that each part of a node may use.
 
     tables: table files of the storage engine.
     peers: inbound connections from other nodes.
     clients, http: connections on `client_port` and `http_port`.
 
-    Invariant: three sixteenths of the limit remain for outbound peer connections, gossip, metrics, logs and code.
+    Invariant: three sixteenths of the process's file descriptor limit remain for outbound peer connections, gossip, metrics,
+    logs and code.
     """
 
     tables: int

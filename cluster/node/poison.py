@@ -49,9 +49,9 @@ def authors_line(stack: str) -> str:
 
 
 class PageMarker:
-    """A crash-surviving marker of the running command, with a persistent count of the crashes that each command has caused.
+    """A record of the running command that survives a crash, with a persistent count of the crashes that each command caused.
 
-    poison_hook: a test hook; the process exits on a payload that contains this string. Disabled if empty.
+    poison_hook: a test hook. The process exits when it runs a command whose payload contains this string. Disabled if empty.
     halt_hook: a similar test hook that halts the replica instead, as an internal error would.
     """
 
@@ -144,7 +144,7 @@ class PageMarker:
 class Watchdog:
     """A thread that kills the process if one command runs for longer than `limit_ms` of wall-clock time.
 
-    The limit is far above any valid step budget.
+    The limit is far longer than a command takes to use up any valid step budget.
     """
 
     def __init__(self, marker: PageMarker, limit_ms: int) -> None:

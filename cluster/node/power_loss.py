@@ -40,7 +40,9 @@ def kernel_boot_id() -> str:
 
 
 class PowerLossDetector:
-    """A detector of power losses between two runs of a node. Creating it durably records the start, and can raise OSError.
+    """A detector of power losses between two runs of a node.
+
+    The constructor durably records that the node has started, and can raise OSError.
 
     generation: the node's boot generation.
     lost_before: the latest boot generation that followed a power loss, or 0.

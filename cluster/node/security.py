@@ -45,12 +45,13 @@ class NodeSecurity:
     It implements `OwnSecrets`: when the cluster's secrets are rotated, all of its components switch to the new ones.
 
     access: returns the access configuration from this node's cluster metadata.
-    decide: commits a change to that configuration.
-    certificate: the certificate presented to clients, or None if the cluster's CA issues it.
+    decide: commits a change to the access configuration.
+    certificate: the externally issued certificate that is presented to clients, or None if the cluster's CA issues that
+    certificate.
     removed: returns the names of removed authorities.
     make_durable: persists this node's cluster metadata.
     key: the fingerprint of this node's key.
-    proof, shown, seal: the peer authenticator, the credentials for introductions, and the gossip cipher.
+    proof, shown, seal: the peer authenticator, the credentials that the node presents when it registers, and the gossip cipher.
     tls, identity, names, host: the gateway's security configuration.
     issuer_keys: the refresher of issuer keys, which must be stopped with the node.
     admin: the security state for `AdminService`.

@@ -49,7 +49,7 @@ _RECORDED: Final = TraceFlags(TraceFlags.SAMPLED)
 class SpanExport:
     """The exporter of one node's spans to an OpenTelemetry collector.
 
-    processor: receives the spans instead of the collector, if given.
+    processor: if set, the spans are passed to this processor instead of being sent to the collector.
     """
 
     def __init__(self, config: NodeConfig, processor: SpanProcessor | None = None) -> None:

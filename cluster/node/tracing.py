@@ -32,7 +32,7 @@ _NAMES_CHANNEL: Final = frozenset((Kind.SEND, Kind.ADD))
 
 
 class Sampler:
-    """A random sampler that selects `permille` of every thousand calls. It does work only for the calls that it selects."""
+    """A random sampler that selects `permille` of every thousand calls. It adds no work to the calls that it skips."""
 
     def __init__(self, permille: int, source: random.Random) -> None:
         self._share = permille / 1000

@@ -33,7 +33,7 @@ class Way:
 
     addresses: the gateways, in the order in which they are tried.
     proof: returns the authentication arguments of `connect` for a principal. The empty string selects the default principal.
-    channels: an optional cache of channels by address. The caller that provides it must close them.
+    channels: an optional cache of gRPC channels by address. The caller that provides the cache must close the channels.
     """
 
     addresses: Sequence[str]

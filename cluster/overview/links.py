@@ -30,8 +30,9 @@ class LinkStatus:
     """The status of one link from a document to another document's export.
 
     held: the value that the document holds, as JSON, or None.
-    position: the source's position when it exported that value.
-    why: why the held value is stale or will not be updated. Empty if the value is current and the source can still change.
+    position: the position of the exporting document when it exported that value.
+    why: why the held value is stale or will not be updated. Empty if the value is current and the exporting document can still
+    change.
     """
 
     source: DocumentId

@@ -8,7 +8,7 @@ from cluster.errors import ClusterError, HandlerFailed, InvalidBundle, Permissio
 
 
 class Unreached(Unavailable):
-    """No node of the cluster responded.
+    """Raised when no node of the cluster responds.
 
     next_step: the action to suggest to the user.
     """

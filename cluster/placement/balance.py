@@ -38,7 +38,8 @@ def is_uneven(draft: Draft, shards: list[ShardId]) -> Generator[None, None, bool
 class _Movable:
     """A search for replicas whose move would even out the replica counts of the nodes.
 
-    Shards with the same leader and members (`Place`) are interchangeable, so it compares only those groups.
+    Shards whose leader and members are on the same nodes (`Place`) are interchangeable, so the search compares groups of such
+    shards instead of single shards.
     """
 
     def __init__(self, draft: Draft, shards: list[ShardId]) -> None:

@@ -42,7 +42,7 @@ NodeStates = tuple[tuple[NodeId, int, int, bool], ...]
 class Controller:
     """The placement controller, which plans replica moves, leadership transfers and splits from the state of the cluster.
 
-    Every node has one, but uses it only while it leads the system shard.
+    Every node has a controller, but only the node that leads the system shard uses it.
     """
 
     def __init__(self, rules: PlacementRules) -> None:

@@ -64,7 +64,8 @@ class Draft:
     at_rest: the shards that need no action, grouped by `Place` and sorted by ID.
     looked_at: all other known shards, sorted by ID.
     holds, led: for each node, its current number of replicas of any kind, and the number of shards that it leads.
-    replicas: each node's number of voters once all planned orders are executed, excluding the system shard.
+    replicas: the number of voters on each node once all planned orders are executed. Voters of the system shard are not
+    counted.
     leads: the number of shards that each node leads once all planned orders are executed.
     avoid: the (shard, node) pairs whose leadership transfer has recently timed out.
     uneven: whether replica rebalancing is pending.

@@ -18,7 +18,7 @@ from cluster.shardmap.map import Shard
 
 
 class Lack(enum.Enum):
-    """The way in which a shard would be impaired if a node left it. The values are shown to operators."""
+    """The way in which a shard would be impaired if it lost its replica on one node. The values are shown to operators."""
 
     QUORUM = "below quorum"
     REPLICAS = "below its replication factor"

@@ -97,7 +97,7 @@ class PlannedSplit:
 class Explanation:
     """A shard's placement status and the reason for it, as shown to operators.
 
-    queued: whether the shard is waiting only for the limits on concurrent moves.
+    queued: whether the shard's move is delayed only by the limits on concurrent moves.
     """
 
     state: State
@@ -124,9 +124,9 @@ class Plan:
     """The placement controller's current orders, with explanations for operators.
 
     term: the term of the system shard's leader that made the plan. Orders from older terms are ignored.
-    standstill: the reason why the controller may issue no orders at all, or empty if it may.
+    standstill: the reason why the controller is not allowed to issue any orders, or empty if it is allowed to.
     uneven: whether replicas will be rebalanced once the nodes have been stable for a while.
-    splits: newly requested splits, excluding those that are already planned.
+    splits: the splits that this plan requests, excluding those that the system shard has already planned.
     again_ms: when to replan if no report arrives earlier.
     """
 

@@ -18,7 +18,7 @@ from cluster.placement.surveys import Continuations
 
 
 class _Copy(NamedTuple):
-    """One copy of a shard's log, which a recovery plan either uses, supersedes or warns about.
+    """One copy of a shard's log. A recovery plan either uses the copy, supersedes it, or warns the operator about it.
 
     node: the node that has the copy, or None for the archive.
     """

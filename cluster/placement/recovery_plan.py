@@ -43,8 +43,8 @@ class Cession:
 
     The replica predates the split that moved these hashes to the shard `child`.
 
-    creates: whether the child starts with the replica's documents in that range. Otherwise the child has a better source, and
-    the documents are deleted.
+    creates: whether the child starts with the replica's documents in that range. If not, the child is recovered from a better
+    source, and the replica deletes those documents.
     """
 
     at: int
@@ -58,21 +58,23 @@ class ShardRecovery:
 
     source: the node that will have the shard's only replica.
     replica, term: that replica's new ID, and the term of the entry that makes it the only voter.
-    line: the timeline that starts with that entry. 0 means the previous timeline plus one, which nodes before release 0.4
-    always use.
+    line: the number of the timeline that starts with that entry. 0 means the previous number plus one. Nodes before release 0.4
+    always number timelines that way.
     last_term, last_index: the current end of the source's log. If that end changes, a new plan is needed.
     commit_index: the source's commit index. Later entries are kept as well.
     recovered, from_line: the log index at which the source's shard was last recovered, and the source's current timeline.
     voters: the nodes of the old voters.
     vacated: the nodes in `voters` that respond but have no usable replica.
     rebuilt: the other survivors, whose replicas are deleted and rebuilt.
-    forfeited: the nodes whose copy has more data for this range than the source, but cannot be used. `caution` names them.
-    reserve_of: the shard to which the reserve belongs, if the data comes from a reserve.
+    forfeited: the nodes whose copy cannot be used, although it has more data for this range than the source. `caution` names
+    them.
+    reserve_of: if the data comes from a reserve, the shard to which that reserve belongs.
     caution: a warning for the operator about this choice, or empty.
     start, end: the hash range with which the shard continues.
     cessions: the ranges beyond `end` that the source gives up, highest hashes first.
     archived: the archived history that contributes to the shard, if any.
-    log_start: the first hash of the shard whose log is kept. It is below `start` if this shard was split off from that one.
+    log_start: the first key hash of the shard whose log the recovery keeps. It is below `start` if that log belongs to an
+    ancestor, from which the recovered shard was split off.
     splits: the splits that the source has yet to apply.
     has_replica: whether any survivor has documents in this range.
     halted_at, saved: see `SurvivingReplica`.
@@ -184,16 +186,17 @@ class RecoveryPlan:
     """The complete plan of a quorum recovery, which an operator confirms.
 
     lost: the lost nodes, sorted.
-    barred: whether a survivor has already fenced one of them in an earlier attempt.
-    removed: whether the system shard has removed all of them.
+    barred: whether a survivor has already fenced one of the lost nodes in an earlier attempt.
+    removed: whether the system shard has removed all of the lost nodes.
     shards: the shards to recover, with the system shard first.
     dead: the shards of which no copy remains. They are also in `shards`, unless a survivor runs a release before 0.4.
-    unrecorded: a recovery of the system shard that an earlier attempt performed, but did not record because it was interrupted.
-    unreported: the shards without a quorum that are not in the shard map yet.
+    unrecorded: a recovery of the system shard that an earlier attempt performed. That attempt was interrupted before it
+    recorded the recovery.
+    unreported: the shards that have no quorum and are not in the shard map yet.
     next_shard, version: the lower bounds for new shard IDs and metadata versions. Smaller values are skipped, because the lost
     nodes may have used them. Both are 0 if a survivor runs a release before 0.4.
-    lowered: the shards for which this plan is worse than that of an earlier, interrupted attempt. It either keeps less of the
-    log, or deletes a copy that the earlier plan did not warn about.
+    lowered: the shards for which this plan is worse than the plan of an earlier, interrupted attempt. For each, this plan
+    either keeps fewer log entries, or deletes a copy that the earlier plan did not warn about.
     """
 
     lost: tuple[NodeId, ...]

@@ -66,7 +66,7 @@ class Sources:
     ceilings: the highest replica ID, term and metadata version that any survivor has seen, or None if a survivor runs a release
     before 0.4.
     replicas_at: for each hash, the node and shard of every replica that covers it.
-    archived_at: for each hash, the complete archived histories that cover it.
+    archived_at: for each hash, the archived histories that cover it and that suffice to rebuild a shard without a survivor.
     line: the timeline that recovered shards start, or 0 to derive it from `wall_ms`.
     copies: every replica on the survivors' disks, whether or not its shard has a quorum.
     copies_at: for each hash, the elements of `copies` that cover it.

@@ -11,15 +11,16 @@ class PlacementRules:
 
     dead_after_ms: how long a node must be dead before its replicas are rebuilt elsewhere. It should exceed the duration of a
     restart, because a rebuild copies all of a replica's data.
-    warm_up_ms, warm_up_share: a newly elected controller issues no orders until `warm_up_ms` has passed or the fraction
-    `warm_up_share` of the shards has reported.
-    moves_in_max, moves_out_max: the number of replicas that a node may concurrently receive, and send as a leader.
+    warm_up_ms, warm_up_share: a newly elected controller issues no orders until either `warm_up_ms` has passed or it has
+    reports on the fraction `warm_up_share` of the shards.
+    moves_in_max, moves_out_max: the maximum number of replicas that a node may receive at a time, and the maximum number that
+    it may send at a time as a leader.
     handovers_max: the maximum number of concurrent mandatory leadership transfers.
     balance_after_ms: how long all nodes must be stable before rebalancing starts.
-    away_share_max: if a larger fraction of the nodes appears dead, no orders are issued, because the controller itself is
+    away_share_max: if more than this fraction of the nodes appears dead, no orders are issued, because the controller itself is
     probably partitioned. Dead nodes that are being decommissioned do not count.
-    catch_up_entries: the maximum lag of a replica that may receive leadership.
-    split_bytes, split_documents: a shard that exceeds either is split.
+    catch_up_entries: the maximum number of entries by which a replica may lag and still receive leadership.
+    split_bytes, split_documents: a shard is split if its size or its number of documents, respectively, exceeds this limit.
     split_load, split_load_after_ms: a shard is split if applying its log uses more than the fraction `split_load` of a CPU core
     for `split_load_after_ms`.
     splits_max: the maximum number of concurrent splits. In a split, each node with a replica copies half of the shard.

@@ -26,8 +26,8 @@ and it starts at a higher hash.
 class Extent:
     """The end of a copy of a shard: its timeline, its last term, and the highest index in its log or checkpoints.
 
-    A quorum recovery compares extents whenever it decides to delete a copy. It may be certain to keep only a shorter part of a
-    copy, but that bound serves only to inform the operator.
+    A quorum recovery compares extents whenever it decides to delete a copy. The part of a copy that a recovery is certain to
+    keep may end before the copy's extent. That earlier end is used only to inform the operator.
     """
 
     line: int
@@ -37,7 +37,7 @@ class Extent:
 
 @dataclass(frozen=True, slots=True)
 class Continuation:
-    """A summary of the copy from which a quorum recovery continues a hash range, replacing all other replicas of that range.
+    """A summary of the copy from which a quorum recovery restarts a hash range. The copy replaces the range's other replicas.
 
     Each node checks the summary against the data on its own disk. See `ShardRecovery` for the fields.
     """
@@ -84,8 +84,8 @@ class SurvivingReplica:
     """The state of a replica on a responsive node, as reported for planning a quorum recovery.
 
     last_term, last_index: the term and index of the last entry in its log.
-    voters, outgoing: the nodes in its latest configuration, committed or not.
-    highest: the highest replica ID that it knows the shard to have used.
+    voters, outgoing: the nodes of the voters and of the outgoing voters in its latest Raft configuration, committed or not.
+    highest: the highest replica ID that the shard has used, as far as this replica knows.
     unwell: the reason why it cannot serve, or empty.
     recovered: the index at which its shard was last recovered, or 0.
     end: the end of its hash range, or 0 if its node does not report that.
@@ -96,13 +96,15 @@ class SurvivingReplica:
     splits: the splits in its log that it has not applied.
     applied: the last index that its state includes.
     outvoted: the diverged documents that are not known to be repaired, each with the index from which this replica's copy
-    differs. This includes documents on which the replica has run a command that its log isolates.
+    differs. A document also counts as diverged if the replica has run one of its commands although the replica's log isolates
+    that command.
     saved: an index that some checkpoint includes. If checkpoints are ahead of the log, it is the highest such index.
     detached: whether it counts toward no quorum, because it lost its log, is a reserve, or has no configuration yet.
     needs_restart: whether it cannot serve for a reason that restarting its node may fix.
     damaged_through: the last stored index, if the entries after `last_index` are unusable because one is corrupt. Otherwise 0.
     loaded: whether an unfinished recovery has filled the replica with data from the archive or from a reserve.
-    stopped: whether it is a reserve or has lost its log. Its data does not change, so a recovery can copy any range from it.
+    stopped: whether it is a reserve or has lost its log. The data of such a replica does not change, so a recovery can copy any
+    hash range from it.
     lacks_history: whether it is still missing a part of its documents' histories.
     """
 
@@ -162,7 +164,7 @@ class SurvivingReplica:
 
 @dataclass(frozen=True, slots=True)
 class StoredCopy:
-    """Any replica on a node's disk, as a copy of the hashes from `start` to `replica.end`."""
+    """A replica on a node's disk, in any state, regarded as a copy of the key hashes from `start` to `replica.end`."""
 
     node: NodeId
     start: int
@@ -221,7 +223,7 @@ class ShardStart:
 class Ceilings:
     """The highest replica ID, term and metadata version that a node has seen. A quorum recovery assigns only higher ones.
 
-    The values cover all shards, including those of which the node no longer has a replica.
+    The values cover all shards, including shards that the node no longer hosts.
     """
 
     replica: ReplicaId
@@ -233,17 +235,17 @@ class Ceilings:
 class Survey:
     """One node's input to a quorum recovery: its replicas, its shard map, and what it knows of the nodes declared lost.
 
-    heard: the nodes declared lost that it considers alive.
-    known: the nodes declared lost that it knows of.
+    heard: the nodes declared lost that this node still considers alive.
+    known: the nodes declared lost that this node knows of.
     barred: all nodes that it has fenced.
-    removed: all nodes that it knows the system shard to have removed.
+    removed: all nodes that the system shard has removed, as far as this node knows.
     holders: the nodes of every shard, according to its shard map of `map_version`.
     recorded: the log index of the system shard's last recovery, according to the cluster metadata.
     starts: the first key hash of each shard that it hosts, routes to, or knows to be planned.
-    ceilings: the highest IDs and terms that it has seen. None if it runs a release before 0.4. Such a node can continue a shard
-    only with its replica's existing state and hash range.
+    ceilings: the highest IDs and terms that it has seen. None if it runs a release before 0.4. On such a node, a shard can be
+    recovered only with the existing state and hash range of the node's replica.
     peers: the other cluster members that it knows of. Empty before release 0.4.
-    agreed: for each shard, the last plan that it has accepted since it last fenced a node.
+    agreed: for each shard, the last recovery plan that this node has accepted since it last fenced a node.
     other_copies: for each shard of which it has both a replica and a reserve, the worse of the two copies. The better one is in
     `replicas`.
     """
@@ -274,10 +276,11 @@ class ArchivedHistory:
     complete: whether the archive alone can rebuild the shard. Otherwise, the entries can only extend a survivor's log.
     splits: the splits among these entries.
     point: the last index that its base backup includes.
-    heals: the `heal` commands among its entries, and the earlier ones in its timeline that its base backup includes.
-    isolations: the commands in its timeline that were isolated although a replica may have run them. No base includes their
-    changes.
-    terms: each term of its timeline, with its first and last index. Empty for a complete history.
+    heals: the `heal` commands among its entries, and also the earlier `heal` commands of its timeline that its base backup
+    includes.
+    isolations: the commands in its timeline that were isolated although a replica may have run them. No base backup includes
+    the changes that these commands made.
+    terms: each term of its timeline, with the term's first and last index. Empty if `complete` is set.
     """
 
     shard: ShardId

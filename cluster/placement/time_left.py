@@ -20,7 +20,7 @@ OUTLIER = 3.0
 
 @dataclass(slots=True)
 class MoveTimes:
-    """The durations of one placement controller's replica moves, used to estimate the time remaining.
+    """The durations of one placement controller's replica moves, used to estimate how long the remaining moves will take.
 
     begun_ms: the start time of each running move.
     took_ms: the total duration of all finished moves.

@@ -20,11 +20,12 @@ Voters = tuple[frozenset[NodeId], ...]
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """The effect on shard quorums if a whole failure domain, a zone or a host, goes down.
+    """The effect on shard quorums if a whole failure domain (a zone or a host) goes down.
 
-    failures_tolerated: the number of arbitrary nodes in this domain that can fail without stopping a shard.
+    failures_tolerated: the largest number of nodes in this domain that can fail without stopping a shard, whichever nodes they
+    are.
     stops: the shards that lose their quorum if the whole domain fails, sorted.
-    why: the explanation for the first of them.
+    why: the explanation of why the first shard in `stops` loses its quorum.
     """
 
     place: str

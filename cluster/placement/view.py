@@ -45,7 +45,7 @@ class NodeView:
     since_ms: when its liveness last changed.
     zone, host: its labels, or empty.
     full: whether its disk is too full to accept commands.
-    clock_ahead_ms: how far its clock is ahead of the controller's. None if that is unknown or all clocks agree.
+    clock_ahead_ms: how far its clock is ahead of the controller's clock. None if the offset is unknown, or if all clocks agree.
     """
 
     node: NodeId
@@ -66,7 +66,8 @@ class NodeView:
 class Place(NamedTuple):
     """The nodes of a shard's leader, voters and members.
 
-    Thousands of shards share a few distinct values, so the placement controller evaluates them in groups.
+    Thousands of shards share a few distinct `Place` values, so the placement controller evaluates all shards with the same
+    value together.
 
     members: the nodes of all replicas, including learners.
     """

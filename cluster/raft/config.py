@@ -18,38 +18,41 @@ class RaftConfig:
     """The timeouts and flow control limits of Raft. Raises ConfigurationInvalid if a value is out of range.
 
     election_timeout_ms_min, election_timeout_ms_max: a follower starts an election if it has no contact with its leader for a
-        random time in this range. A leader steps down if it has no contact with a quorum for the minimum timeout. A voter
+        random time in this range. A leader steps down once it has had no contact with a quorum for the minimum timeout. A voter
         rejects vote requests for the minimum timeout after each contact with its leader. The minimum must exceed ordinary
         pauses (fsync, garbage collection: 50 to 200 ms) and span at least six heartbeats, or healthy leaders are deposed. Fast
-        failover relies on `LeaderLost`, not on these timeouts. 10 <= min < max.
+        failover relies on `LeaderLost`, not on these timeouts. The minimum must be at least 10 and below the maximum.
     stagger_ms: the delay between the campaigns of successive candidates after `LeaderLost`. It must exceed the round trip of a
-        vote, including the fsync, to avoid split votes. > 0.
-    notice_after_ms: how long a new commit index waits to be piggybacked on entries before it is sent in a separate message. 0
-        sends it immediately. If no entries follow, followers apply correspondingly later. >= 0.
+        vote, including the fsync, to avoid split votes. Must be positive.
+    notice_after_ms: how long the leader waits for new entries that can carry a new commit index, before it sends the index in a
+        separate message. With 0, it sends the index immediately. If no new entries arrive, followers apply the committed
+        entries this much later. Must not be negative.
     resend_timeout_ms: how long the leader waits for a response before it sends an empty probe. It should cover a few round
-        trips and an fsync, and be below the election timeout, or one lost message could depose the leader.
-        1 <= resend < election min.
-    snapshot_retry_ms: the delay before a follower is probed again after a failed snapshot transfer. > 0.
+        trips and an fsync. If it reached the election timeout, one lost message could depose the leader. Must be at least 1 and
+        below `election_timeout_ms_min`.
+    snapshot_retry_ms: the delay before a follower is probed again after a failed snapshot transfer. Must be positive.
     append_bytes_max: the maximum size of the entries in one AppendEntries. Large messages cost less per entry, while small ones
-        delay other groups less.
-    window_appends: the maximum number of AppendEntries in flight to one follower. It is deliberately small: waiting entries
-        form larger batches, and each batch costs the follower one fsync. 1..64.
-    window_bytes_max: the leader stops sending to a follower while this many bytes are in flight to it. >= append_bytes_max.
-    inflight_bytes_max: the corresponding limit for all followers together, which keeps them from filling the node's queues. A
-        follower with nothing in flight can always be sent one message. >= append_bytes_max.
+        cause less delay for other Raft groups.
+    window_appends: the maximum number of AppendEntries in flight to one follower. It is deliberately small: entries that have
+        to wait form larger batches, so the follower, which does one fsync per batch, needs fewer fsyncs. Must be from 1 to 64.
+    window_bytes_max: the leader stops sending to a follower while this many bytes are in flight to it. Must be at least
+        `append_bytes_max`.
+    inflight_bytes_max: the corresponding limit for all followers together, which keeps their messages from filling the node's
+        queues. A follower with nothing in flight can always be sent one message. Must be at least `append_bytes_max`.
     uncommitted_bytes_max: the limit on the total size of uncommitted proposals. Further proposals are rejected with Overloaded,
-        but a proposal is always accepted if no other is uncommitted. > 0.
-    overloaded_retry_ms: the retry delay that an Overloaded error specifies. > 0.
+        but a proposal is always accepted if no other is uncommitted. Must be positive.
+    overloaded_retry_ms: the retry delay that an Overloaded error specifies. Must be positive.
     tail_bytes_max: the size of the recent entries that are cached for replication and apply. Older entries are read from disk.
         Entries that are not yet durable or applied always stay in memory.
-    promotion_lag_entries: the maximum lag at which a learner can be promoted. The new configuration may be unable to commit
-        until the learner has caught up. >= 0.
-    reads_pending_max: the maximum number of reads that wait for a quorum. Further reads are rejected. > 0.
+    promotion_lag_entries: the maximum number of entries by which a learner may lag and still be promoted. The limit exists
+        because the new configuration may be unable to commit entries until the promoted replica has caught up. Must not be
+        negative.
+    reads_pending_max: the maximum number of reads that wait for a quorum. Further reads are rejected. Must be positive.
     lease_reads: whether to use leader leases. A voter then promises not to vote for another candidate for a time, and a leader
         serves reads under the resulting lease (see `cluster.raft.lease`). A lease needs promises from a quorum, so reads use
-        ReadIndex if too few replicas enable this.
+        ReadIndex if too few replicas enable this setting.
     lease_drift_ms: the maximum drift between two clocks within a minimum election timeout. Leases are shortened by this amount.
-        0 <= drift < election min.
+        Must be at least 0 and below `election_timeout_ms_min`.
     invariants_checked: whether to also run the expensive assertions after every step (for tests and simulation).
     """
 

@@ -263,7 +263,7 @@ class Raft:
     entered: the minimum term in which the replica starts, regardless of the stored term.
 
     Raises LogLost if the log ends before `applied`, and StorageDamaged if it has entries from a term after the durable term.
-    Both require an operator's intervention (traps 4 and 14 in docs/internals/raft-traps.md).
+    Both errors require an operator's intervention (traps 4 and 14 in docs/internals/raft-traps.md).
     """
 
     __slots__ = ("_state",)

@@ -44,7 +44,8 @@ LEADER = Role.LEADER
 class Persist(Struct):
     """One atomic write for one Raft group, which truncates the log, appends entries and sets the hard state, in that order.
 
-    term, sequence: the write's ID, to be reported in `Persisted`. The sequence increases by one with each write.
+    term, sequence: the write's ID, which the caller reports in `Persisted` once the write is durable. The sequence increases by
+    one with each write.
     truncate_from: the first index to delete before the entries in `runs` are appended.
     snapshot: the new start of the log. Entries up to its index may be deleted.
     """
@@ -72,8 +73,8 @@ class Effects(Struct):
     """The actions that the caller must take after `Raft.step`. An empty list or None requires no action.
 
     committed: the new commit index, if it advanced.
-    ticket, refusal: the result of a request. Propose and ChangeConfiguration set exactly one of the two. Transfer sets only
-        `refusal`, and only if it is rejected.
+    ticket, refusal: the result of a request. Propose and ChangeConfiguration set exactly one of the two. Transfer sets
+        `refusal` if the transfer is rejected, and neither field otherwise.
     configuration: the new configuration, if it changed. The caller uses it to map replicas to nodes.
     reads_ready: (context, index) pairs of reads to serve once entry `index` is applied.
     reads_leased: like `reads_ready`, but confirmed by a lease instead of a quorum. Compute the results once entry `index` is
@@ -81,8 +82,8 @@ class Effects(Struct):
     reads_refused: the contexts of reads that this replica cannot serve.
     round_needed: whether to start a heartbeat round immediately, because a read is waiting for one.
     snapshot_to: followers that need a snapshot. A follower receives no entries until it acknowledges the snapshot or the caller
-        reports SnapshotFailed. Until then it is listed again about once per election timeout. The caller ignores these
-        repetitions while a transfer is running.
+        reports SnapshotFailed. Until then, the follower is listed here again about once per election timeout. The caller
+        ignores these repetitions while a transfer is running.
     role_changed: whether the role, the term or the known leader changed.
     """
 

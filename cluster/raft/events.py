@@ -41,8 +41,8 @@ class Read(Struct, frozen=True):
     """A request for a linearizable read, or for a batch of them.
 
     context: the caller's ID for the read, which `Raft.step` returns in its `Effects`.
-    by_lease: whether a lease may confirm the read instead of a quorum. If it does, the caller must check `Raft.lease_holds`
-        before responding.
+    by_lease: whether a lease may confirm the read instead of a quorum. If a lease confirms it, the caller must check
+        `Raft.lease_holds` before responding.
     """
 
     context: int
@@ -52,8 +52,8 @@ class Read(Struct, frozen=True):
 class PeerAcked(Struct, frozen=True):
     """A peer's acknowledgement of a heartbeat round, which confirms leadership for pending reads.
 
-    The round was sent at `sent_at_ms` and listed this replica as the leader of `term`, and the peer's node did not exclude this
-    group from its acknowledgement. Only groups with pending reads receive this event.
+    The round was sent at `sent_at_ms`, and listed this replica as the leader in `term`. The peer's node acknowledged the round
+    without excluding this group. Only groups with pending reads receive this event.
     """
 
     peer: ReplicaId
@@ -73,18 +73,22 @@ class LivenessChanged(Struct, frozen=True):
     """A notification that node liveness has changed in a way that affects this group.
 
     The replica rechecks liveness as it would at a deadline. Quiesced replicas have no deadline and rely on this event. The
-    caller passes it to `Raft.step` when:
+    caller passes the event to `Raft.step` when:
 
     - the leader's node has been silent for an election timeout, or a follower's node has not acknowledged for that long;
     - the leader's heartbeats stop listing the group, or a follower's node excludes the group from its acknowledgements;
     - a member's node restarts or becomes reachable again.
 
-    Active followers also receive it when the leader's node goes silent, so that they need not wait for a random timeout.
+    Followers that are not quiesced also receive the event when the leader's node goes silent, so that they need not wait for
+    their randomized election timeout.
     """
 
 
 class PeerUnreachable(Struct, frozen=True):
-    """A report that messages to `peer` may have been lost or that its node restarted. The leader probes its log again."""
+    """A report that messages to `peer` may have been lost, or that the peer's node restarted.
+
+    The leader probes the peer's log again.
+    """
 
     peer: ReplicaId
 
@@ -117,7 +121,7 @@ class SnapshotInstalled(Struct, frozen=True):
 
 
 class SnapshotFailed(Struct, frozen=True):
-    """A report that the snapshot transfer to `peer` failed. The leader probes its log again after a delay."""
+    """A report that the snapshot transfer to `peer` failed. The leader probes the peer's log again after a delay."""
 
     peer: ReplicaId
 
@@ -130,7 +134,7 @@ class Transfer(Struct, frozen=True):
     """A request to transfer leadership to the voter `to` (thesis 3.10).
 
     `Raft.step` returns an error if the request is rejected, and no result otherwise. During the transfer, proposals fail with
-    Transferring. The transfer is aborted after a minimum election timeout.
+    Transferring. The transfer is aborted if it has not completed within the minimum election timeout.
     """
 
     to: ReplicaId
@@ -143,7 +147,7 @@ class ChangeConfiguration(Struct, frozen=True):
     configuration, without outgoing voters, is committed. A new replica starts as a learner, a learner can be promoted once it
     has nearly caught up, and a voter must be demoted before it is removed.
 
-    voters, learners: the target, each sorted.
+    voters, learners: the voters and learners of the target configuration, each sorted.
     places: the nodes of new replicas.
     """
 

@@ -37,7 +37,8 @@ class Lineage:
     A timeline is a numbered branch of the log, and the point at which it begins is called a fork.
 
     forks: the first index of each timeline after timeline 0.
-    lines: the numbers of those timelines. Numbers at the end are omitted if each is just its predecessor plus one.
+    lines: the numbers of those timelines. Trailing numbers are omitted as long as each of them equals the previous number plus
+    one.
     """
 
     forks: tuple[LogIndex, ...] = ()

@@ -35,8 +35,8 @@ class HardState(Struct, frozen=True, array_like=True, gc=False):
     """A replica's current term and vote, which are persisted together before any message that depends on them is sent.
 
     vote: the candidate voted for, or 0.
-    configured: the indexes of the configuration entries, so that a restart finds them without scanning the log. It may still
-        list entries that a snapshot has replaced.
+    configured: the indexes of the configuration entries, so that a restart finds them without scanning the log. The field may
+        still list entries that a snapshot has replaced.
     """
 
     term: Term
@@ -47,17 +47,18 @@ class HardState(Struct, frozen=True, array_like=True, gc=False):
 class Configuration(Struct, frozen=True, array_like=True):
     """The membership of a Raft group: its voters and learners, each sorted. `cluster.raft.configuration` defines the rules.
 
-    outgoing: the old voters, in a joint configuration only (thesis 4.3). Every quorum then needs a majority of them too. A
-        voter that is being demoted is already listed in `learners`.
+    outgoing: the old voters, in a joint configuration only (thesis 4.3). Every quorum then needs a majority of the old voters
+        as well as of the new ones. A voter that is being demoted is already listed in `learners`.
     highest: the highest replica ID ever used. IDs up to it are never given to new members (trap 12 in
         docs/internals/raft-traps.md).
-    places: the node of each member, with at most one member per node. Raft does not use it, but it lets the log and snapshots
-        record the group's placement. Empty if the placement is stored elsewhere.
+    places: the node of each member, with at most one member per node. Raft does not use this field, but it lets the log and
+        snapshots record the group's placement. Empty if the placement is stored elsewhere.
     recovered: the indexes at which the group continued from one survivor after a quorum loss. All later configurations keep
-        them, because entries may have been lost at those points.
-    lines: the numbers of the timelines that began at those indexes. Read both fields through `lineage`.
-    inherited: a log index, or 0 if none is known. Replaying the parent timeline up to this index, and then the rest of this
-        log, yields the group's state. Raft uses neither this field nor `loaded`.
+        these indexes, because entries may have been lost at those points.
+    lines: the numbers of the timelines that began at those indexes. Read `recovered` and `lines` through `lineage`.
+    inherited: the log index up to which the previous timeline's entries are valid for this timeline, or 0 if it is unknown.
+        Replaying the previous timeline up to this index, and then the rest of this log, yields the group's state. Raft uses
+        neither this field nor `loaded`.
     loaded: whether a recovery synthesized this configuration for a replica that it loaded from the archive.
     """
 
@@ -121,8 +122,8 @@ class AppendEntries(Struct, frozen=True, array_like=True, tag=3):
     """A leader's request to append entries to a follower's log (paper 5.3).
 
     `runs` holds the entries, which directly follow `previous_index`. Without entries, the message is a probe or a commit
-    notice. A probe has commit index 0 and is always answered. A notice carries a newer commit index, and is answered only if
-    the previous entry does not match or the follower already knew that index.
+    notice. A probe has commit index 0 and is always answered. A commit notice carries the leader's new commit index. The
+    follower answers a notice only if its log does not match at `previous_index`, or if it already knew that commit index.
     """
 
     term: Term
@@ -133,9 +134,9 @@ class AppendEntries(Struct, frozen=True, array_like=True, tag=3):
 
 
 class AppendEntriesReply(Struct, frozen=True, array_like=True, gc=False, tag=5):
-    """A follower's response to AppendEntries: its log either is durable up to `index` or does not match there.
+    """A follower's response to AppendEntries: the follower's log either is durable up to `index` or does not match there.
 
-    index: the last entry that the request verified if it was accepted, or its `previous_index` if it was rejected.
+    index: if the request was accepted, the last entry that it verified. If it was rejected, the request's `previous_index`.
     hint_index, hint_term: in a rejection, the follower's last entry that may match the leader's log. Otherwise the follower's
     commit index and current term.
     """
@@ -161,7 +162,8 @@ class SnapshotOffer(Struct, frozen=True, array_like=True, tag=6):
 class TimeoutNow(Struct, frozen=True, array_like=True, gc=False, tag=7):
     """A leader's request that the target of a leadership transfer campaign immediately (thesis 3.10).
 
-    The receiver ignores it unless it is in `term` and its log ends at `last_index` (trap 38 in docs/internals/raft-traps.md).
+    The receiver ignores the request unless its current term is `term` and its log ends at `last_index` (trap 38 in
+    docs/internals/raft-traps.md).
     """
 
     term: Term

@@ -43,8 +43,8 @@ class State:
 
     All roles:
     configurations: (index, configuration) pairs, oldest first: the one at the start of the log, then each one in the log.
-    first_configured: the index of the entry that introduced the first of them.
-    configuration: the latest of them, committed or not.
+    first_configured: the index of the entry that introduced the first configuration in `configurations`.
+    configuration: the latest configuration, committed or not.
     voters: its voters, including outgoing ones.
     peers: all members except this replica.
     writes: the (sequence, term, last index, start time) of each write that is not yet durable, oldest first. Truncation lowers
@@ -52,15 +52,17 @@ class State:
     deadline_ms: the next deadline, unless the replica is quiesced.
 
     Followers and candidates:
-    leader_listed: whether `leader` is known only from its node's heartbeats. That node may by now host a different replica,
-        which is the actual leader.
+    leader_listed: whether `leader` is known only from its node's heartbeats. If so, that node may by now host a different
+        replica of this group, and that replica may be the actual leader.
     loss: the reason why the previous leader was lost.
-    heard_ms: when the last message from `leader` arrived. Without leases, quiescing clears it.
+    heard_ms: when the last message from `leader` arrived. If leases are disabled, it is cleared when the replica quiesces.
     promised_until_ms: with leases, the time before which this replica must not vote for another candidate, regardless of what
         it has since learned about the leader.
     stalled: whether the state machine is unable to apply the next committed entry yet.
-    lost_leader, lost_ms, lost_retries: the leader that was reported lost, the time of the loss, and the fast retries since.
-    votes: the votes in the current election or pre-vote. The replica's own is added once write `self_vote_sequence` is durable.
+    lost_leader, lost_ms, lost_retries: the leader that was reported lost, the time of the loss, and the number of fast election
+        retries since then.
+    votes: the votes in the current election or pre-vote. The replica's own vote is added once the write numbered
+        `self_vote_sequence` is durable.
 
     Leaders:
     term_start: the index of the term's no-op.
@@ -70,10 +72,10 @@ class State:
     notice_ms: when to send a commit notice, unless new entries carry the commit index first.
     transfer_to, transfer_until_ms, timeout_now_sent: the target of a leadership transfer, its deadline, and whether TimeoutNow
         has been sent.
-    timeouts_sent: each replica that was sent TimeoutNow in this term, with the last index at that time.
+    timeouts_sent: each replica that was sent TimeoutNow in this term, with the leader's last index at that time.
     retiring: whether the leader is no longer a voter, and will step down after the transfer.
     reads_waiting: the (context, index, time) of each unconfirmed read, in order.
-    reads_acked: for each voter, the send time of the latest round that it acknowledged.
+    reads_acked: for each voter, the send time of the latest heartbeat round that it acknowledged.
     """
 
     __slots__ = (

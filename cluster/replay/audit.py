@@ -61,9 +61,10 @@ class Audit:
 
     viewed: the number of positions compared.
     differing: the number of positions at which the viewer received different data.
-    first, seen: the first such position, and its diff. Responses and events use the paths `ANSWER` and `EVENTS`.
-    views: the views and HTTP pages that can read private fields.
-    repairs: the changes by operators, which no policy restricts.
+    first, seen: the first such position, and the difference that the viewer saw there. A difference in a response or in events
+    appears under the path `ANSWER` or `EVENTS`, respectively.
+    views: the view methods and HTTP pages, which can read private fields.
+    repairs: the changes that operators made to the document. No policy restricts such changes.
     unmatched: the number of commands, such as alarms, that ran in only one of the two runs. A viewer can infer from the
     positions that such a command ran.
     """

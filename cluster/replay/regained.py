@@ -32,8 +32,8 @@ class Regained(NamedTuple):
 
     patch: the patch to the current state.
     reason: the reason to record in the history.
-    left_out: the paths of the lists that the patch skips. They have changed since the upgrade, so their elements cannot be
-    matched.
+    left_out: the paths of the lists that the patch skips. These lists have changed since the upgrade, so their current elements
+    cannot be matched with the old ones.
     """
 
     patch: Patch

@@ -67,12 +67,14 @@ UPGRADER = Principal("upgrade", "moot")
 
 @dataclass(frozen=True, slots=True)
 class Past:
-    """One command from a document's history, as input to a shadow replay, which compares old and new code on that history.
+    """One command from a document's history, as input to a shadow replay.
 
-    kind: the command kind, named as in an exported file.
-    code: the name of its result code.
-    limits: the space limits under which it ran.
-    aborted: whether the log aborted it, so that it never ran.
+    A shadow replay runs the history under both the old and the new code, and compares the results.
+
+    kind: the command kind, under the name that it has in an exported history.
+    code: the name of the command's result code.
+    limits: the space limits under which the command ran.
+    aborted: whether the log records that the command was aborted, so that it never ran.
     """
 
     kind: str
@@ -98,9 +100,10 @@ class Past:
 class Difference:
     """One difference between the behavior of old and new code on a document's history.
 
-    what: the category of the difference. The comparison replays the commands, and then upgrades the document to the new code. A
-    command can differ in `outcome`, `answer`, `message` (the new code would reject it), `effect` (its change to the state) or
-    `steps`. The upgrade can differ in `upgrade` (it fails), `state`, `view` or `aggregate` (the document's contribution).
+    what: the category of the difference. The comparison first replays the commands, where the categories are `outcome`,
+    `answer`, `message` (the new code would reject the message), `effect` (the command's change to the state) and `steps`. It
+    then upgrades the document to the new code, where the categories are `upgrade` (the upgrade fails), `state`, `view` and
+    `aggregate` (the document's contribution to an aggregate).
     why: the traceback through the author's code, if the new code failed.
     """
 
@@ -122,7 +125,7 @@ class Difference:
 class Shadowed:
     """The result of a shadow replay, which runs one document's history under both the old and the new code.
 
-    known: differences to ignore, because the deployed code already has them.
+    known: differences to ignore, because they also appear when the history is replayed under the currently deployed code.
     counts: the number of differences by `Difference.what`.
     differences: the most informative differences.
     steps: for each channel, the steps of its most expensive command under the old and the new code.

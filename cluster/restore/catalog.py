@@ -177,17 +177,17 @@ def sound(contents: Iterable[tuple[str, Content | ArchiveDamaged]]) -> Iterator[
 
 @dataclass
 class Catalog:
-    """An index of an archive's contents, together with the points at which a restore ends each shard.
+    """An index of an archive's contents, together with the last entry to restore for each shard.
 
     lines: the archived bases and entries, by shard and timeline.
-    divisions: the splits in all timelines, by child shard.
+    divisions: the shard splits in all timelines, by child shard.
     problems: a description of the fault of each unusable object, by object name.
     since: the oldest day whose log objects were read.
     whole: whether all log objects were read.
     files, file_bytes: the number and total size of the complete large files. Set only when all objects were read.
     at_ms: the target time of the restore in Unix milliseconds, or infinity for the latest state.
     cuts: the last entry to restore in each timeline.
-    mapped: the shards that exist at the target time, once a plan has determined them.
+    mapped: the shards that exist at the target time. Empty until a restore plan has determined them.
     """
 
     lines: LogLineages = field(default_factory=LogLineages)

@@ -56,7 +56,7 @@ class LeftOut(NamedTuple):
 
 
 class Ending(NamedTuple):
-    """The point at which a restore ends each shard.
+    """The point in the shards' logs at which a restore stops.
 
     left_out: the archived entries after that point.
     unverified: the reasons why the result may be inconsistent; empty if it is consistent.

@@ -29,14 +29,15 @@ ReadCauses = Callable[[LogSegment], Iterable[tuple[LogIndex, Sequence[Cause]]]]
 
 
 class Log(NamedTuple):
-    """One shard's archived log, as input to choosing the entry at which a restore ends each shard.
+    """One shard's archived log, as input to choosing the last entry to restore for each shard.
 
-    It includes the entries that the shard inherited in a split.
+    If the shard was created by a split, the log includes the entries that it inherited from its parent.
 
     start: the shard's first key hash.
-    entries: the archived segments, in order.
-    floor: the lowest index at which the shard can end, for example because its oldest usable base contains that entry.
-    last: the highest index at which it can end.
+    entries: the archived runs of consecutive entries, in order.
+    floor: the lowest index at which the restored shard can end. For example, it cannot end before the last entry that its
+    oldest usable base contains.
+    last: the highest index at which the restored shard can end.
     """
 
     shard: ShardId
@@ -48,11 +49,11 @@ class Log(NamedTuple):
 
 
 class Cut(NamedTuple):
-    """A cut through the logs of all shards: the entry at which a restore ends each shard.
+    """A cut through the logs of all shards: the last entry to restore for each shard.
 
     ends: the last included entry of each shard.
     forced: for each shard, the first included entry that depends on an excluded entry of another shard. Such an entry is
-    included only because the shard cannot end earlier (`Log.floor`). The cut is consistent if this is empty.
+    included only because the shard cannot end earlier (`Log.floor`). The cut is consistent if `forced` is empty.
     """
 
     ends: dict[ShardId, LogIndex]

@@ -53,8 +53,8 @@ class LackingCode(NamedTuple):
     """A bundle that a restore or recovery needs and that the archive cannot supply.
 
     problem: why the bundle is unusable.
-    document: a document whose checkpoint references it, or None if only commands do.
-    since_ms: the time of the first such command.
+    document: a document whose checkpoint references the bundle, or None if only commands reference it.
+    since_ms: the time of the first command that references the bundle.
     """
 
     problem: str
@@ -73,7 +73,8 @@ class Lacks:
     files_unarchived: the number of files that commands uploaded and that are not archived. Such a file may not be needed,
     because the document may have refused the command.
     bases: the unreadable bases. If there are any, the other fields are incomplete.
-    shelves: whether the data is loaded into the archive's own cluster, which replays the commands that offload documents.
+    shelves: whether the data is loaded into the cluster that wrote the archive. Only that cluster replays the commands that
+    offload documents.
     """
 
     problems: dict[str, str]
@@ -184,7 +185,8 @@ def _entries(archive: Archive, loads: Sequence[Load]) -> Iterator[tuple[Load, Ru
 class _Needs:
     """A collector of the bundles, packs and large files that checkpoints and log entries reference.
 
-    cluster: the id of the cluster if it replays the commands that offload documents (SHELVE), otherwise None.
+    cluster: the id of the cluster that wrote the archive, if the commands that offload documents (SHELVE) will be replayed.
+    Otherwise None.
     bundles: the hashes of the available bundles.
     code: the referenced bundles that are not available.
     files: the hashes of the files that commands upload.

@@ -32,12 +32,14 @@ document has an empty name, so this command has no effect.
 
 
 class Erased:
-    """The set of documents that a restore omits because they were erased after its target time.
+    """The set of documents that a restore omits because they were erased after the restore's target time.
 
-    lines: for each such document, the newest timeline in which it was erased. The key is a hash (`cluster.archive.erased`).
-    owners: the first key hash and the final timeline of each restored shard, in order. If a shard's timeline is later than that
-    of the erasure, the shard keeps the document: a recovery lost the erasure, and the cluster continued with the document.
-    histories: how many of the documents continued to exist, because only their history was erased.
+    lines: for each such document, the newest timeline in which it was erased. Documents are identified by a hash
+    (`cluster.archive.erased`).
+    owners: the first key hash and the final timeline of each restored shard, in order. If a shard's final timeline is later
+    than the timeline of an erasure, the shard keeps the document. In that case, a recovery lost the erasure, and the document
+    continued to exist in the cluster.
+    histories: how many of these documents continued to exist in the original cluster, because only their history was erased.
     """
 
     def __init__(

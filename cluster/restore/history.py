@@ -37,7 +37,8 @@ class OlderPage(NamedTuple):
     epochs: the epochs that have archived commands, in order.
     earliest: the first archived index of the requested epoch, or 0 if there is none.
     rows: history rows of that epoch, in order. The first contains the requested command.
-    record: the checkpoint at which the archived history starts, if the page starts there too; otherwise empty.
+    record: the checkpoint from which the archived history starts, if this page is at the start of the archived history;
+    otherwise empty.
     """
 
     epochs: list[int]

@@ -33,8 +33,8 @@ class Layout(NamedTuple):
     """The shards of a restored cluster and their sources.
 
     pasts: for each shard, the base and log entries from which it is restored.
-    sources: for each shard, the archived timeline to which that data belongs. It may be that of a shard from which this one was
-    split.
+    sources: for each shard, the archived timeline to which that data belongs. The timeline may belong to an ancestor, from
+    which the shard was split off.
     """
 
     shard_map: MapState

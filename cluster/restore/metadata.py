@@ -70,7 +70,8 @@ class SystemDocument:
     live: the document at the end of the replay.
     time_ms: the system shard's time at that point.
     bundles: the bundles and bundle chunks that the replayed entries deployed, by hash.
-    ranges: the first, and therefore widest, hash range of each shard during the replay.
+    ranges: the earliest hash range that each shard had during the replay. It is also the widest, because splits only narrow a
+    range.
     """
 
     live: LiveDocument

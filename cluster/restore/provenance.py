@@ -39,7 +39,8 @@ class Provenance:
 
     Its methods raise Unavailable if the object store cannot be reached.
 
-    archive_id: the stored id of the archive; empty if it is unreadable or the archive is from release 0.2 or 0.3.
+    archive_id: the id that is stored in the archive; empty if the id is unreadable, or if the archive is from release 0.2 or
+    0.3.
     """
 
     def __init__(self, archive: Archive, catalog: Catalog) -> None:

@@ -19,8 +19,8 @@ _ERASE_MARK = ERASE_CHANNEL.encode()
 class Heal(NamedTuple):
     """A logged command that repaired a divergence between the replicas of a document.
 
-    The command does not contain the majority's checkpoint. Replaying the log on a machine that behaves like the minority
-    replica therefore reproduces the minority's state.
+    The command does not contain the majority's checkpoint. Replaying the log therefore does not repeat the repair: a machine
+    that behaves like the minority replica reproduces the minority's state.
     """
 
     entry: LogIndex

@@ -70,16 +70,18 @@ _REPAIR = "replace the object from a copy, or restore to an earlier time with --
 class Plan:
     """The plan of a restore: the source of each shard, and the data that is left out.
 
-    metadata: the lost cluster's metadata, with its own shard map.
+    metadata: the metadata of the cluster that wrote the archive, including that cluster's shard map.
     pasts: the base and log entries from which each shard is restored, including shards that `shard_map` omits.
     erased: the documents that are omitted because they were erased after the target time.
     files: whether the archive has large files.
     newest_ms: the time of the newest restored command.
     left_out: the archived commands that are omitted.
     unverified: the reasons why the restored shards may be inconsistent with each other; empty if they are consistent.
-    hidden: by shard, an unreadable object that may contain later entries. Accepted only with `skip_unreadable`.
-    lost: the documents that are omitted because their packs are unreadable. Accepted only with `skip_unreadable`.
-    unreadable: the packs and other objects that the plan references but can proceed without.
+    hidden: by shard, an unreadable object that may contain entries after the restored ones. A plan with such objects is
+    accepted only with `skip_unreadable`.
+    lost: the documents that are omitted because their packs are unreadable. A plan with such documents is accepted only with
+    `skip_unreadable`.
+    unreadable: the unreadable packs and other objects that the plan references but can proceed without.
     """
 
     catalog: Catalog

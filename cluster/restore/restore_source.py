@@ -39,7 +39,7 @@ NO_CUTS: Cuts = MappingProxyType({})
 
 
 class Base(NamedTuple):
-    """A complete base backup of one shard: its name and its decoded `end` object."""
+    """A complete base backup of one shard: its name and its decoded manifest (the object named `end`)."""
 
     name: BaseName
     end: BaseEnd
@@ -56,7 +56,8 @@ class LogSegment(NamedTuple):
     time_ms: the time of the last entry that has a timestamp.
     causes: for each shard on which these entries causally depend, the newest entry that they depend on
     (`cluster.shard.model.causes`).
-    erasures: the erasures in all entries. Neither this nor `causes` is updated when the segment is trimmed.
+    erasures: the erasures in the entries. If entries are later trimmed from this summary, `erasures` and `causes` still cover
+    the original entries.
     """
 
     first: LogIndex
@@ -87,8 +88,9 @@ class Division(NamedTuple):
     """An archived shard split: entry `at` of `shard` gave the hash range `interval` to a child.
 
     lineage: the lineage of the timeline that contains the entry.
-    born: the child's initial lineage. It is older than `lineage` if a survivor of a recovery archived the entry again. It is
-    None if the entry only narrows the range of `shard`, because the child already has a log of its own.
+    born: the child's initial lineage. It is older than `lineage` if a replica that survived a recovery archived the entry again
+    in the new timeline. It is None if the child already has a log of its own, in which case the entry only narrows the range of
+    `shard`.
     """
 
     shard: ShardId
@@ -237,8 +239,8 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
 class RestoreSource(NamedTuple):
     """The data from which one shard is restored: a base and the log entries after it.
 
-    base: None if the entries start at index 1.
-    entries: all segments after the base, in order.
+    base: the base backup, or None if the entries start at index 1.
+    entries: all archived runs of consecutive entries after the base, in order.
     lineage: the lineage of the log to which the entries belong.
     last: the highest index in any checkpoint or entry.
     """

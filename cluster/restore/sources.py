@@ -20,10 +20,10 @@ NEVER = LogIndex(1 << 62)
 
 
 class ArchivedRanges:
-    """The hash ranges of shards, as derived from a catalog.
+    """The hash ranges of shards, as derived from the index of an archive's contents (`Catalog`).
 
     known: for some shards, a range that the shard owned at some time.
-    newest: each shard's range at the end of its newest timeline. The upper bound may be too high.
+    newest: each shard's range at the end of its newest timeline. The actual range may end earlier.
     """
 
     def __init__(self, catalog: Catalog, known: Mapping[ShardId, Interval]) -> None:

@@ -39,8 +39,8 @@ class ArchiveSource:
     The constructor reads the archive's catalog, and raises ArchiveDamaged if an object changes while it is being read.
 
     starts: the first hash of each shard that the survivors know.
-    histories: the candidates to recover from: the newest entries of every timeline, and every usable base with its later
-    entries.
+    histories: the candidates to recover from. They are the newest entries of every timeline, and every usable base together
+    with the entries after it.
     problems, highest_line: see `Catalog`.
     """
 

@@ -48,21 +48,23 @@ class Settings:
     window: how many writes to one document the client may send, counted from the oldest write that has no reply yet. It must
         not exceed the server's `session_window`, which is the number of replies that the server stores to answer retries.
     queued_max: how many operations may await a reply. Further operations fail with OVERLOADED.
-    documents_max: the number of documents for which the client tracks sequence numbers. Above this, the client forgets the idle
-        documents and starts a new session. While many documents are busy, the limit rises to twice the number of busy ones.
+    documents_max: the number of documents for which the client tracks sequence numbers. When it tracks more, the client forgets
+        the idle documents and starts a new session. If many documents are busy, the limit rises to twice the number of busy
+        documents.
     operation_timeout_ms: an operation that has no reply after this time fails with OUTCOME_UNKNOWN or UNAVAILABLE.
     reply_timeout_ms: the longest expected reply latency of a lightly loaded gateway. If the gateway is silent for a fifth of
-        this time, the client probes it. After another fifth, the client also connects to a second gateway and uses whichever
-        responds first. The next attempt of each unanswered operation gets twice the timeout. If there is no other gateway, the
-        client closes the connection after three times `reply_timeout_ms`.
-    backoff_min_ms, backoff_max_ms: the bounds of the delay between attempts. The delay doubles, with jitter, and is longer if
-        the server requests it.
+        this time, the client probes it. If the gateway stays silent for another fifth, the client also connects to a second
+        gateway and uses whichever responds first. The next attempt of each unanswered operation gets twice the timeout. If
+        there is no other gateway, the client closes the connection after a silence of three times `reply_timeout_ms`.
+    backoff_min_ms, backoff_max_ms: the bounds of the delay between attempts. The delay doubles after each failure, with jitter.
+        If the server requests a longer delay, the client uses that one.
     watch_credit_bytes: how many bytes of deltas may be in flight or unconsumed per watch. Capped at 4 MiB.
     lost_reply_ms: if a gateway is responsive but has not replied to an operation for this long, the client considers the reply
-        lost and closes the connection. `reply_timeout_ms` applies instead if it is longer.
-    overloaded_ms: how long to retry an operation while the cluster is overloaded, before it fails with OVERLOADED.
-        With None, the client retries for eight seconds, unless `operation_timeout_ms` is above 30 seconds, in which case it
-        retries until that timeout.
+        lost and closes the connection. If `reply_timeout_ms` is longer than this setting, the client uses `reply_timeout_ms`
+        instead.
+    overloaded_ms: how long to retry an operation while the cluster is overloaded, before it fails with OVERLOADED. With None,
+        the client retries for eight seconds if `operation_timeout_ms` is at most 30 seconds, and until the operation times out
+        otherwise.
     """
 
     window: int = 1000
@@ -109,7 +111,7 @@ class Watched(Struct, gc=False):
 
     watch: the application's ID for the watch.
     epoch, index: the position to resume after. Index -1 requests a full view.
-    arguments: the arguments of parameterized views and paginated tables, as JSON.
+    arguments: the arguments of parameterized view methods and paginated tables, as JSON.
     query: an aggregate or index to watch instead of a document. `key` is then empty.
     """
 
@@ -123,7 +125,7 @@ class Watched(Struct, gc=False):
 
 
 class Asked(Struct, gc=False):
-    """An input event: the application changes a watch's arguments, which parameterize its views and paginated tables.
+    """An input event: the application changes a watch's arguments, which parameterize view methods and paginated tables.
 
     version: a number that increases with each change of the arguments.
     """
@@ -160,7 +162,7 @@ class Consumed(Struct, gc=False):
 class Connected(Struct, gc=False):
     """An input event: a connection has opened. No more frames can arrive from earlier connections.
 
-    session: the session ID with which it was opened. `ClientSession` may have generated a new ID since.
+    session: the session ID with which the connection was opened. `ClientSession` may have generated a new ID since.
     """
 
     limits: StreamLimits
@@ -203,7 +205,7 @@ class Answered(Struct, gc=False):
 class Changed(Struct, gc=False):
     """An output event that delivers a change of a watched document.
 
-    Each delta follows on from the previous one, or is a full view.
+    Each delta either applies to the view that the previous delta produced, or is a full view.
     """
 
     watch: int
@@ -211,7 +213,7 @@ class Changed(Struct, gc=False):
 
 
 class ArgumentsRefused(Struct, gc=False):
-    """An output event: the server rejected a watch's new arguments. The watch continues with the previous ones.
+    """An output event: the server rejected a watch's new arguments. The watch keeps its previous arguments.
 
     version: the version of the rejected arguments, or 0 if the presence value was rejected.
     """
@@ -231,7 +233,8 @@ class Ended(Struct, gc=False):
 class Frame(Struct, gc=False):
     """A batch of operations and credit grants to send to the gateway as one message.
 
-    session: the session ID for its writes, or empty if unchanged. The operations themselves carry no session or principal.
+    session: the session ID for the frame's writes, or empty if the ID has not changed. The operations themselves carry no
+    session or principal.
     grants: pairs of (watch ID, bytes of credit).
     traces: pairs of (operation ID, traceparent).
     """
@@ -247,9 +250,11 @@ class Effects:
     """The output of one call to `ClientSession.step`.
 
     happened: notifications for the application, in the order in which the server sent them.
-    disconnect: the caller must close the connection and open another.
-    doubt: the gateway may be hung. The caller should switch to another healthy gateway, unless the current one responds first.
-    elsewhere: a rejection from a gateway that cannot reach a document's leader. It lists gateways that can.
+    disconnect: whether the caller must close the connection and open another.
+    doubt: whether the gateway may be hung. If so, the caller should also connect to another gateway, and switch to it unless
+    the current gateway responds first.
+    elsewhere: a rejection from a gateway that cannot reach a document's leader. The rejection lists gateways that can reach the
+    leader.
     """
 
     frames: list[Frame] = field(default_factory=list)

@@ -38,15 +38,15 @@ class WatchState:
 
     wire_id: the ID of the open subscription, or 0.
     outstanding: bytes delivered to the application and not yet consumed.
-    lost_id: the ID of the subscription on a lost connection. The next subscription reuses it, so that the gateway recognizes
-        the watch and the document sees no disconnect.
+    lost_id: the ID of the subscription on a lost connection. The next subscription reuses this ID, so that the gateway
+        recognizes the watch and the document sees no disconnect.
     epoch, index: where the next patch must start. The index is -1 if a full view is needed.
     shown: the last delivered position. A full view from an earlier position is stale.
-    arguments: the watch's arguments, by version. This includes the last accepted version, and newer ones that the server may
-        yet reject.
+    arguments: the watch's arguments, by version. This includes the last accepted version, and newer versions that the server
+        may still reject.
     version: the newest version of the arguments.
-    shown_version: the version from which the delivered view was computed.
-    opened_version: the version with which the last subscription was opened.
+    shown_version: the version of the arguments from which the delivered view was computed.
+    opened_version: the version of the arguments with which the last subscription was opened.
     presence: this viewer's presence value, as JSON.
     query: the aggregate that is watched instead of a document, if any.
     """

@@ -46,8 +46,8 @@ class Pending:
 
     wire_id: the ID of the attempt in flight, or 0 between attempts.
     ambiguous: whether a lost attempt may have executed.
-    floor: the last sequence number that was known to be consumed when the attempt was sent. The attempt's reply may not reflect
-    numbers that were consumed later.
+    floor: the highest sequence number that the client knew the document had consumed when the attempt was sent. The attempt's
+    reply may not reflect numbers that were consumed after that.
     patience: a multiplier for the reply timeouts. It grows after a timeout, because the network may be slow.
     settled: whether the application has received a result. A write that timed out may still be resent, to keep later writes in
     order.
@@ -96,14 +96,15 @@ class DocumentWrites:
 
     sent: numbered writes that have no final reply, in order.
     waiting: writes that have no number yet.
-    blocked: nothing is sent until all attempts in flight are answered and the backoff has expired. Then all of `sent` is resent
-        in order, or only the first write when probing.
+    blocked: whether sending is paused until all attempts in flight are answered and the backoff has expired. After the pause,
+        all of `sent` is resent in order. If the writes were renumbered (`probing`), only the first is resent.
     failed: whether an attempt has failed since the writes were last sent.
     tainted: whether a write was rejected although an earlier attempt of it may still execute. That attempt would consume a
-        sequence number that appears to be free.
+        sequence number that the client regards as unused.
     refusal: the server limit that the writes have hit since the last accepted write.
-    overloaded: the overload rejection with the latest retry time, kept until no writes are queued. It also applies to the
-        writes after the rejected one, although the server reports only a sequence gap for those.
+    overloaded: among the rejections for overload, the one with the latest retry time. It is kept until no writes are queued. It
+        also applies to the writes after the rejected one, although the server rejects those only for a gap in the sequence
+        numbers.
     """
 
     __slots__ = (

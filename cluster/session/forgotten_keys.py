@@ -46,7 +46,7 @@ def repeatable_ms(key: bytes) -> int:
 class KeyBlock(Struct, frozen=True, array_like=True):
     """A block of consecutively evicted idempotency keys, which expire together.
 
-    newest_ms: when the last key was evicted, by `StoredKeys.clock_ms`.
+    newest_ms: when the block's last key was evicted, on the clock `StoredKeys.clock_ms`.
     """
 
     newest_ms: int
@@ -56,7 +56,8 @@ class KeyBlock(Struct, frozen=True, array_like=True):
 class StoredKeys(Struct, frozen=True, array_like=True):
     """The stored form of a document's evicted idempotency keys of one kind (client- or gateway-generated), oldest first.
 
-    clock_ms: the clock by which keys expire. It is the total time that has counted toward their retention so far.
+    clock_ms: the clock by which keys expire. With each eviction, it advances by the time since the previous eviction. Each
+    advance is capped at STEP_MS_MAX, unless the set of keys is full.
     entry_ms: the time of the log entry that evicted the newest key.
     """
 
@@ -91,7 +92,7 @@ class _Block:
 
 
 class _Keys:
-    """An expiring set of evicted idempotency keys of one kind (client or gateway).
+    """An expiring set of evicted idempotency keys of one kind (client- or gateway-generated).
 
     kept_ms: the retention period.
     """

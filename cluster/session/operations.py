@@ -72,12 +72,12 @@ class Consistency(enum.IntEnum):
 
 
 class Cause(Struct, frozen=True, array_like=True, order=True, gc=False):
-    """A causal dependency: the log entry that produced data that one document passes to another.
+    """A causal dependency: the log entry that produced the data that one document passes to another document.
 
     See `cluster.shard.model.causes`.
 
-    start: the first key hash of the entry's shard. It is used instead of the shard ID, because some shard owns that hash even
-        if a recovery loses the split that created the shard.
+    start: the first key hash of the entry's shard. It identifies the shard better than the shard's ID would: if a recovery
+        loses the split that created the shard, the ID no longer exists, but some shard still owns the hash.
     line: the timeline of the shard's log (`cluster.archive.logs`).
     """
 
@@ -104,18 +104,21 @@ class Operation(Struct, array_like=True, gc=False):
     key: empty for LIST, QUERY and WORK, which address all of a space's documents in one shard (a client's QUERY addresses all
         shards). Also empty for a WATCH of an aggregate, which the gateway's node serves (`cluster.core.clients.live_queries`).
     channel: depends on the kind. For SEND, it is the handler. For ADD, it is the tally; the gateway's node coalesces ADD
-        operations and does not forward them. For CONTROL, which clients cannot send, it is the admin call. For READ, it selects
-        what to read: the view (empty), a chunk of a blob (`hash/number`), or the response to an HTTP request (HTTP_CHANNEL).
-    payload: a UTF-8 JSON object of parameters (CREATE, SEND, ADD, CONTROL), {"ask", "value"} (ANSWER), an HTTP request (SEND
-        and READ on HTTP_CHANNEL), an order (WORK; also REPAIR, THAW, FORK and ERASE, which clients cannot send), a Delivery
-        (DELIVER, which only documents send; see `cluster.documents.handlers.outbox`), or a FollowOrder (a WATCH of an export by
-        the principal SUBSCRIBER; see `cluster.shard.reads.subscribers`).
+        operations into messages instead of forwarding them. For CONTROL, which clients cannot send, it is the admin call. For
+        READ, it selects what to read: the view (empty), a chunk of a blob (`hash/number`), or the response to an HTTP request
+        (HTTP_CHANNEL).
+    payload: depends on the kind. For CREATE, SEND, ADD and CONTROL, it is a UTF-8 JSON object of parameters. For ANSWER, it is
+        {"ask", "value"}. For SEND and READ on HTTP_CHANNEL, it is an HTTP request. For WORK, it is a worker's request. For
+        REPAIR, THAW, FORK and ERASE, which clients cannot send, it is an operator's order. For DELIVER, which only documents
+        send, it is a Delivery (`cluster.documents.handlers.outbox`). For a WATCH of an export by the principal SUBSCRIBER, it
+        is a FollowOrder (`cluster.shard.reads.subscribers`).
     session, sequence, acked_through: identify a command for deduplication (`cluster.session.table`). With sequence 0, `session`
         is an idempotency key and implies no order.
     epoch, index: for a READ with AT_LEAST, the minimum position. For WATCH, the position to resume after; index -1 requests a
         full view.
     credit: for WATCH, how many bytes may be in flight to the viewer.
-    cause: set only by leaders, on operations that their documents send. The public protocol has no such field.
+    cause: the log entry that produced the operation's data. Only leaders set it, on operations that their documents send. The
+        public protocol has no such field.
     """
 
     id: int
@@ -204,9 +207,9 @@ class Reply(Struct, array_like=True, gc=False):
     """The reply to a client operation. `failure` is None if the operation succeeded.
 
     epoch, index: the document's position after the command, or at the read. For QUERY, `epoch` is the leader's term.
-    payload: JSON for the result (SEND, CREATE), the view or blob (READ), the page (LIST), or a `Counted`, a `Found` or the
-        changes of a feed (QUERY). Otherwise empty.
-    cause: set only in replies to documents.
+    payload: JSON that depends on the operation: the result for SEND and CREATE, the view or blob for READ, and the page for
+        LIST. For QUERY, it is a `Counted`, a `Found` or the changes of a feed. Otherwise it is empty.
+    cause: the log entry that produced the reply's data. Set only in replies to documents.
     """
 
     id: int
@@ -222,8 +225,8 @@ class Counted(Struct, frozen=True):
 
     complete: whether every document has been upgraded to the newest code that was deployed for it.
     documents: the number of documents included.
-    left_out: the number of documents excluded because their code does not have the export that the aggregate reads, or because
-        the export failed.
+    left_out: the number of documents excluded because their code does not define the export that the aggregate reads, or
+        because computing the export failed.
     value: the measures, by name.
     """
 
@@ -279,14 +282,15 @@ class Delta(Struct, array_like=True, gc=False):
     watch: the ID of the WATCH operation.
     epoch, index: the position after the change.
     reset: whether `body` is a full view rather than a JSON Patch.
-    from_epoch, from_index, from_arguments: the position and arguments version of the only view to which the patch applies.
-    arguments: the arguments version after the change.
+    from_epoch, from_index, from_arguments: the position and the arguments version of the view to which the patch must be
+    applied.
+    arguments: the version of the watch's arguments after the change.
     failure: if set, the error that ends the watch.
     emitted: the events emitted since the previous position. No other delta repeats them.
     crowd: the watch group that the watch belongs to from now on, or 0. A member receives every delta that the leader sends to
     its group.
-    code: identifies the document's code if the viewer does not know it yet (see `code_name`).
-    cause: set only in updates for documents that link to this one.
+    code: an identifier of the document's code, set only if the viewer has not received it yet (see `code_name`).
+    cause: the log entry that produced the change. Set only if the receiver is a document that links to the watched one.
     """
 
     watch: int

@@ -81,8 +81,8 @@ class Answer(Struct, frozen=True, array_like=True, gc=False):
 
     code, body: the command's outcome.
     epoch, index: the document's position after the command.
-    digest: the command's checksum. It is empty if the payload was canonicalized by code other than the code that the document
-    runs.
+    digest: the command's checksum. It is empty if the payload was converted to canonical form by a different version of the
+    code than the document runs.
     """
 
     sequence: int
@@ -177,7 +177,7 @@ class SessionTable:
     """The deduplication table of one document: its client sessions and their stored replies, in LRU order.
 
     forgotten_keys: the evicted idempotency keys, or None until the first is evicted.
-    now_ms: the time of the entry being applied, or 0 if the entry's `SEMANTICS` version does not retain evicted keys.
+    now_ms: the time of the entry being applied, or 0 if the entry's log version (`SEMANTICS`) does not retain evicted keys.
     answers, answers_bytes: the number of stored replies, and the total size of their bodies.
     """
 

@@ -24,7 +24,7 @@ from cluster.storage.records import RecordStore
 
 
 class AmnesiaNote(Struct, frozen=True, array_like=True):
-    """The stored upper bound on the entries that a replica applied before a power loss.
+    """The stored upper bound on the index of the entries that a replica applied before a power loss.
 
     generation: the node's first boot generation after the power loss.
     bound: a log index. Before that boot, the replica applied no entry after this index.
@@ -38,7 +38,7 @@ _decode_note = of_msgpack(AmnesiaNote, StorageDamaged, "cannot decode the stored
 
 
 class Amnesia:
-    """One replica's upper bound on the entries that it applied before the node's last power loss.
+    """One replica's upper bound on the index of the entries that it applied before the node's last power loss.
 
     It exists only on nodes that have lost power. The constructor raises StorageDamaged if the stored bound is unreadable.
 

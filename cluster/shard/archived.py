@@ -25,22 +25,24 @@ class Archived(Struct, frozen=True, array_like=True, order=True):
 
     line: the timeline that this progress refers to (`cluster.raft.lineage`).
     through: all existing entries of that timeline up to this index are archived.
-    base: the log index of the latest complete base from which the archived log continues without a gap up to `through`, or 0 if
-    there is none.
+    base: the log index of the latest usable base backup, or 0 if there is none. A base is usable if it is complete and the
+    archived log has no gap from the base to `through`.
     based_ms: the shard time at which that base started.
     marks: the times and indexes of earlier bases. Recorded only if cold documents are offloaded.
     archive: the ID of the archive (`cluster.archive.identity`). Empty if stored by release 0.3 or earlier.
     files_checked: whether the large files that are marked as archived have been verified to be in that archive.
-    refills: how many times a leader has started over because the object store was replaced or had lost objects.
+    refills: how many times a leader has started to archive the shard from scratch, because the object store was replaced or had
+    lost objects.
     base_folder: the location of the base, which audits check (`cluster.core.archiving.audit`).
     logs: the log objects that audits check. The list holds the latest object with entries after the base, and one earlier
     object. It also holds any objects between the two that an undetected rollback of the object store may have removed.
-    healed: the last archived entry that contains a heal. The shard needs a new base if its latest one precedes this entry.
-    gap: whether entries are missing from the archive, with no base after them yet.
-    logs_dropped: whether there were too many unverified log objects for `logs`, so that no audit can verify the base.
-    foreign: the ID of the last archive whose log of this shard was found to differ from the replica's
+    healed: the last archived entry that contains a heal. The shard needs a new base if its latest base precedes this entry.
+    gap: whether entries are missing from the archive and no later base has been written yet.
+    logs_dropped: whether there were more unverified log objects than `logs` can hold. If so, no audit can verify the base.
+    foreign: the ID of the last archive whose log of this shard was found to differ from this replica's log
     (`cluster.core.archiving.ownership`).
-    days: the first log object with entries after the base, and the first one of each later day. Audits check these too.
+    days: the first log object with entries after the base, and the first log object of each later day. Audits check these
+    objects too.
     """
 
     line: int = 0
@@ -108,11 +110,11 @@ class Backlog:
 
 
 class LogHold:
-    """A retention hold that keeps one replica's log until it is archived. It exists only on nodes that have an archive.
+    """A retention hold that keeps one replica's log entries until they are archived. Only nodes with an archive have holds.
 
     archived: the known archiving progress.
     bytes: the estimated payload size of the entries that are not archived.
-    released: whether the log may be truncated anyway, because the backlog was too large for too long.
+    released: whether the log may be truncated anyway, because too much of it stayed unarchived for too long.
     since_ms: the approximate time of the oldest unarchived entry. Infinite if there is none or this replica is not the leader.
     commands_based: the approximate number of commands that this replica had run at the time of the latest base.
     fork: the entry at which the shard's current timeline started.

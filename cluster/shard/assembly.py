@@ -78,7 +78,7 @@ class Dependencies:
 class _Voters:
     """Checks whether a quorum of a shard's voters has compiled a bundle or stores an upload.
 
-    This is a class because closures use more memory, and a node has thousands of replicas.
+    This is a class instead of closures because closures would use more memory, and a node has thousands of replicas.
     """
 
     __slots__ = ("_compilations", "_files", "_members", "_raft")

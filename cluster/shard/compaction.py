@@ -16,7 +16,8 @@ class CompactionConfig:
 
     every_entries: the number of entries applied between truncation attempts.
     kept_entries: the number of applied entries to retain for followers that lag slightly.
-    lagging_entries: the maximum lag for which the log is retained. A follower that is further behind receives a snapshot.
+    lagging_entries: the maximum number of entries that the leader retains for a lagging follower. A follower that is further
+    behind receives a snapshot.
     """
 
     every_entries: int = 2048
@@ -31,7 +32,8 @@ class SnapshotRetention(NamedTuple):
 
     sending: the snapshot point (the log index of the snapshot) of each follower whose transfer is running.
     interrupted: the snapshot point of each interrupted transfer. A transfer can resume only if the log still includes its
-    point, so the leader retains the log under the same limit as for a lagging follower.
+    snapshot point. The leader therefore retains the log from that point, up to the same number of entries as for a lagging
+    follower.
     """
 
     sending: Mapping[ReplicaId, LogIndex] = NO_ENTRIES

@@ -18,7 +18,7 @@ from cluster.errors import shortened
 
 
 class Condition(Enum):
-    """A fault condition of a replica. If several hold, operators see the first in this order."""
+    """A fault condition of a replica. If several conditions hold, operators see the one that is declared first here."""
 
     FAILED = auto()
     """Moot's own code raised an unexpected exception, so the in-memory state is unknown. Only a restart clears this."""
@@ -135,12 +135,12 @@ TRANSITIONS: Mapping[HealthEvent, Transition] = {
 class Health:
     """The current fault conditions of a replica, and the activities that they allow.
 
-    The value is immutable: `after` returns its successor, and all healthy replicas share `WELL`. All attributes are
-    precomputed, because the node core reads them in every turn and health rarely changes.
+    The value is immutable: `after` returns the new value after an event, and all healthy replicas share `WELL`. All attributes
+    are precomputed, because the node core reads them in every turn and health rarely changes.
 
     failed, damaged, halted, diverged, stalled, no_room, log_lost: the reason for each condition, or empty if it does not hold.
     cause: why the replica accepts no commands. Empty if it is healthy or the only problem is a full disk.
-    suspected_offset: the offset within its entry of the command at which apply halted, if known.
+    suspected_offset: if the replica has halted at a known command, that command's offset within its entry.
     """
 
     __slots__ = (

@@ -41,7 +41,8 @@ class Promise(Struct, frozen=True, array_like=True):
 
     index, term: the entry that contains the command.
     offset: the command's offset in that entry.
-    abort: set if the leader is expected to abort the command. Apply then parks the document instead of halting.
+    abort: set if the leader is expected to abort the command. When the replica reaches the command, it then parks the document
+    instead of halting.
     """
 
     index: LogIndex
@@ -78,13 +79,13 @@ def store_note(records: RecordStore, note: IsolationNote, batch: Batch) -> None:
 
 
 class Isolations:
-    """The commands that one replica must not run, because they are isolated or because it has promised not to.
+    """The commands that one replica must not run, because they are isolated or because the replica promised not to run them.
 
     The constructor raises StorageDamaged if the stored isolations are unreadable.
 
     newest: the isolation whose entry was applied most recently since startup.
-    unsafe_at: the last entry applied since startup that isolates a command that a replica may already have run, or 0 if there
-    is none.
+    unsafe_at: the index of the last entry applied since startup that contains an unsafe isolation, or 0 if there is none. An
+    isolation is unsafe if some replica may already have run the command.
     """
 
     __slots__ = ("_log", "_records", "logged", "newest", "promises", "unsafe_at")

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class LeaderTransfer:
-    """Chooses a successor for a leader that cannot serve, and counts the attempts per voter in the current term."""
+    """Chooses a successor for a leader that cannot serve, and counts the transfers tried to each voter in the current term."""
 
     __slots__ = ("_term", "_tried")
 

@@ -71,9 +71,9 @@ QUICK_MS = 5.0
 
 @dataclass(frozen=True, slots=True)
 class TrackerDependencies:
-    """The node-wide services that `RequestTracker` uses, along with the alarms and asks that it creates on a leader.
+    """The node-wide services that `RequestTracker` uses, and that it passes to a leader's `Alarms` and `Asks`.
 
-    All replicas of a node share one instance, so an idle shard stores only one reference.
+    All replicas of a node share one instance to save memory: each replica stores one reference instead of one per service.
     """
 
     metadata: MetadataCache
@@ -87,7 +87,8 @@ class RequestTracker:
 
     led_term: the term in which this replica leads, set once it has applied an entry of that term. Commands are rejected while
     it is None.
-    clock: the source of proposal timestamps. It may be ahead of the applied entries, so apply must never use it.
+    clock: the source of proposal timestamps. It may be ahead of the applied entries, so the code that applies entries must
+    never use it.
     leader_tasks: the background tasks that this leader runs for its documents. Exists while `led_term` is set.
     cold_storage: exists once this leader has started to offload documents to the archive or load them from it.
     """

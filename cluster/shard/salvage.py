@@ -41,7 +41,7 @@ class Unsalvageable:
     """The description of a corrupt replica that cannot be salvaged.
 
     why: the reason.
-    line, saved: the latest timeline and entry of which any trace remains.
+    line, saved: the latest timeline and the latest entry that the replica's log or checkpoints still show.
     """
 
     why: str
@@ -56,8 +56,9 @@ class Salvage:
 
     first: the configuration that applies if the log has no snapshot.
     applied: all checkpoints include the entries up to this index.
-    saved: the entries that any checkpoint includes end at this index or at the end of the log, whichever is later.
-    last_index, last_term, configuration: the end of the remaining log.
+    saved: an upper bound for the checkpoints. No checkpoint includes an entry that is after both this index and the end of the
+    log.
+    last_index, last_term, configuration: the index, term and Raft configuration at the end of the remaining log.
     splits: the split point and log index of each split after `applied`.
     damaged_through: the last entry that is deleted from the end of the log, or 0 if none is.
     is_lossless: whether truncating the start of the log removes all corruption, so that the replica keeps its vote and all its

@@ -40,8 +40,8 @@ class Child(Struct, frozen=True):
     """The local replica of a shard that a split has just created. The node core opens it once this turn's batch is written.
 
     leads: whether this node leads the parent shard.
-    copied_through: the state up to this entry was copied from an unverified leader, so this replica cannot confirm it
-    independently.
+    copied_through: the state up to this entry came in a snapshot from a leader whose copy may have diverged. This replica
+    therefore cannot confirm that state independently.
     """
 
     split: Split

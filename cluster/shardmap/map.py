@@ -46,7 +46,7 @@ class Shard(Struct, frozen=True, array_like=True):
     start, end: its half-open range of key hashes. Both are 0 for the system shard.
     epoch: the version of this entry, which increases with every change. It is unrelated to a document's epoch.
     replicas: its voters and their nodes, sorted by replica.
-    configured: the index in the shard's own log at which these became its voters, or 0 for the initial voters.
+    configured: the index in the shard's own log at which `replicas` became the voters, or 0 for the initial voters.
     """
 
     shard: ShardId

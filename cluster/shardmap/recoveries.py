@@ -16,9 +16,9 @@ RECOVERIES_KEPT_MAX = 100
 class RecoveredShard(Struct, frozen=True, array_like=True, gc=False):
     """The record of how one shard was recovered from quorum loss.
 
-    source: the node from whose replica the shard continued.
+    source: the node whose replica the shard was recovered from.
     replica: the new ID of that replica.
-    last_index: the end of its log. Any later entries of the shard are lost.
+    last_index: the end of that replica's log. Any later entries of the shard are lost.
     commit_index: the index up to which the replica knew its log to be committed.
     """
 

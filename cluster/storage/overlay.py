@@ -20,7 +20,7 @@ class _Table:
     changed: the latest value of each key, or None if it was deleted.
     gone: the deleted ranges, as a map from start to end.
 
-    Invariants: ranges neither overlap nor touch. A range hides the underlying data, but never a key in `changed`.
+    Invariants: ranges neither overlap nor touch. A deleted range hides the engine's data, but never a key in `changed`.
     """
 
     __slots__ = ("changed", "gone")
@@ -48,7 +48,7 @@ class _Table:
 
 
 class Overlay:
-    """An in-memory layer of writes and deletions that reads merge with the data in the storage engine."""
+    """An in-memory layer of writes and deletions on top of the storage engine. Reads merge it with the engine's data."""
 
     def __init__(self) -> None:
         self._tables = {family: _Table() for family in Family}

@@ -49,12 +49,12 @@ _KINDS = (
 
 
 class Waiting(NamedTuple):
-    """A document's pending work and file references. They are indexed, so that they can be found without loading the document.
+    """A document's pending work and file references, which are indexed so that they can be found without loading the document.
 
     due_ms: the earliest due time of an alarm or ask, in Unix milliseconds.
     asked: the principals for which the document has open asks, sorted.
     connected: whether it has connections, which must eventually be closed.
-    woken: whether its links stay active while it is not in memory.
+    woken: whether its links stay active while the document is not in memory.
     sends: whether it has messages in flight to other documents.
     files: the hash and size of each large file that it references, sorted.
     repair: whether it is frozen until an operator repairs it.
@@ -77,7 +77,8 @@ class RecordStore:
 
     generation: the number of the current set of checkpoints, which is 0 for a new shard. Installing a snapshot switches to the
     next set.
-    interval: the range of key hashes that the shard owns. Documents outside it are hidden. None hides nothing.
+    interval: the range of key hashes that the shard owns. Documents outside the range are hidden. With None, no documents are
+    hidden.
     """
 
     __slots__ = ("_engine", "_generation", "_shard", "interval")

@@ -45,8 +45,8 @@ def family_numbers(directory: Path) -> dict[Family, bytes]:
 class ReserveLog:
     """A RocksDB write-ahead log that is written into the disk reserve while the disk is full. Create it with `begin`.
 
-    last_sequence: the sequence number of the last change in this log. If the log is empty, it is that of the last earlier
-    change.
+    last_sequence: the RocksDB sequence number of the last change in this log. While this log is empty, it is the number of the
+    last change before this log began.
     """
 
     def __init__(self, path: Path, file: int, size: int, last_sequence: int, numbers: dict[Family, bytes], cut: Cut) -> None:

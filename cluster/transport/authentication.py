@@ -24,8 +24,8 @@ class PeerAuthenticator:
     key_of: returns the fingerprint of a node's registered key, or b"" if it has none yet. In that case, any key with a
         certificate from the current CA is accepted.
     distrusted: returns the nodes that are known to be compromised.
-    unaware: returns whether this node may have missed the news of such a compromise. Until it has caught up, it accepts only
-        certificates from the current CA, because no compromised node has that CA's key.
+    unaware: returns whether this node may have missed the news of such a compromise. Until the node has caught up, it accepts
+        only certificates from the current CA, because no compromised node has that CA's key.
     refused: called with the name, address and reason when a peer fails to authenticate.
     """
 

@@ -349,7 +349,10 @@ class GossipTransport:
 
 
 class _Datagrams(asyncio.DatagramProtocol):
-    """The UDP protocol that passes datagrams to `GossipTransport`. It ignores ICMP errors, since gossip detects failures."""
+    """The UDP protocol that passes datagrams to `GossipTransport`.
+
+    It ignores ICMP errors, because gossip detects failed nodes with its own probes.
+    """
 
     def __init__(self, owner: GossipTransport) -> None:
         self._owner = owner

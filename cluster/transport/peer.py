@@ -30,7 +30,8 @@ FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
 class LaneBounds:
     """The send buffer limits, in bytes per peer, of the three connection classes (lanes).
 
-    `send` rejects frames beyond the limit, but an empty buffer accepts one frame of any valid size.
+    `send` rejects a frame that would take the buffer over its limit. As an exception, an empty buffer accepts one frame of any
+    valid size.
     """
 
     liveness_bytes_max: int = 1 * 1024 * 1024

@@ -55,7 +55,7 @@ class FrameDecoder:
     """An incremental decoder that splits a byte stream into frames and validates each one.
 
     takes_compressed: whether compressed frames are allowed. It is set after the peer's Hello.
-    failure: the first protocol violation. Frames before it are still returned, but none after it.
+    failure: the first protocol violation. The decoder still returns the frames before the violation, but none after it.
     """
 
     __slots__ = ("_chunks", "_needed", "_waiting", "failure", "frame_bytes_max", "takes_compressed")
@@ -126,9 +126,10 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
     version_min, version_max: the protocol versions that the sender supports. The highest common version is used.
     boot_generation: increases with every process start, which distinguishes a restart from a reconnection.
-    dial: increases with every dial by the sending process. Of two connections for one lane, the later dial wins.
+    dial: increases with every connection attempt by the sending process. If there are two connections for one traffic class
+        (lane), the one with the higher value is kept.
     process: distinguishes processes that run on copies of one data directory. The older process has the lower value. Release
-        0.1 leaves it empty and ignores it.
+        0.1 neither sets nor reads this field.
     """
 
     version_min: int
@@ -162,7 +163,8 @@ class Introduction(msgspec.Struct, frozen=True, array_like=True, tag=3):
     client_address: the `host:port` for clients, if it differs from `host` and `client_port`.
     starting: whether the node only asks for permission to start. Permission is granted if the node is registered and no other
         process is using its name.
-    secrets: the version number of the node's cluster secrets. If they have been rotated, the response carries the latest.
+    secrets: the version number of the node's cluster secrets. If the secrets have been rotated since that version, the response
+        carries the latest secrets.
     """
 
     version_min: int

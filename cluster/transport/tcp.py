@@ -36,7 +36,7 @@ class TcpPeerTransport:
     cluster_id, node, boot_generation: this node's identity, which is sent to every peer. Peers of other clusters are rejected.
     host, port: the listen address. Port 0 selects a free port, which `port` holds after `start`.
     source: the randomness for retry jitter.
-    on_introduction: the handler for join requests. Without it, their connections are closed.
+    on_introduction: the handler for join requests. Without a handler, a connection that sends a join request is closed.
     proof: if set, all connections use TLS with mutual authentication.
     process: the value of `Hello.process`.
     inbound_max: the maximum number of inbound connections.

@@ -48,7 +48,8 @@ class LocalEnd:
     process, processes: the `Hello.process` of this node and of each peer.
     delayed_links: set if delay injection is enabled.
 
-    Invariant: a peer's boot generation never decreases, so no frame is exchanged with an earlier process of that peer.
+    Invariant: the boot generation recorded for a peer never decreases, so once a newer process of the peer has connected, no
+    frame is exchanged with an earlier one.
     """
 
     cluster_id: str

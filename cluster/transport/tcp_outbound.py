@@ -60,7 +60,7 @@ _log = logging.getLogger(__name__)
 class Backoff:
     """The jittered exponential backoff between attempts to connect to a peer.
 
-    Invariant: 0 <= delay <= RETRY_MAX_MS, and the delay is never 0 twice without a stable connection in between.
+    Invariant: 0 <= delay <= RETRY_MAX_MS, and between any two delays of 0 there is a stable connection.
     """
 
     __slots__ = ("_failures", "_random")
@@ -94,7 +94,7 @@ class Link:
     close_inbound: closes a peer's inbound connections.
 
     Invariant: between two calls to `on_connected`, `on_disconnected` is called at most once for a lost connection and at most
-    once for a refused one.
+    once for a refused connection.
     """
 
     __slots__ = (

@@ -54,12 +54,12 @@ FIRST_BYTES: Final = 4 * 1024
 
 
 class Archiver:
-    """The node's coordinator for continuous backup, which drives the uploads, audits and cold storage of all its shards.
+    """A node's coordinator for continuous backup, which uploads and audits its shards' data and offloads idle documents.
 
     bundle: returns a bundle by its hash, or None if this node does not have it.
     entropy: returns the given number of random bytes.
     knows_archive: returns whether a peer understands reports of archiving progress. Older releases do not.
-    gaps: how many gaps have appeared, since this node started, in the archived logs of the shards that it leads.
+    gaps: the number of gaps that have appeared in the archived logs of the shards that this node leads, since the node started.
     """
 
     def __init__(

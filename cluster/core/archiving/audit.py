@@ -55,7 +55,7 @@ DAYS_MAX: Final = 16
 class _Audit:
     """One check that a sample of a shard's archived objects still exists in the object store.
 
-    archived: the archiving progress that is being checked.
+    archived: the shard's record of how much has been archived, which this audit checks.
     waiting: the number of outstanding requests.
     lost: whether an object is missing.
     failed: whether a request failed.
@@ -80,7 +80,8 @@ class _Progress:
     """The audit state of one shard during one leadership term of this node.
 
     passed: whether an audit has passed in this term.
-    audits, files_after: the cursors that select the next pack and the next large files to sample.
+    audits, files_after: the cursors that select what the next audit samples: `audits` selects the pack, and `files_after` the
+    large files.
     """
 
     term: Term
@@ -93,7 +94,7 @@ class Auditor:
     """A background check that detects data loss in the object store by sampling the objects of the shards that this node leads.
 
     intact: called with a shard and the archiving progress that an audit confirmed.
-    lost: called with a shard for which an object is missing.
+    lost: called with a shard when one of its objects is missing.
     trouble: the error of the last request; empty if it succeeded.
     """
 

@@ -23,7 +23,8 @@ _IN_USE_MS, _WITHOUT_MS = -2.0, -1.0
 class BaseQueue:
     """A priority queue of the shards that need a new base backup.
 
-    commands, every_ms: `base_commands` and `base_every_ms` of `ArchiveConfig`.
+    commands, every_ms: the number of commands and the time after which a shard needs a new base. See `base_commands` and
+    `base_every_ms` in `ArchiveConfig`.
     """
 
     def __init__(self, clocks: Clocks, commands: int, every_ms: float) -> None:

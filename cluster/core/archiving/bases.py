@@ -72,18 +72,18 @@ class Base:
     led_term: the term in which this node leads the shard.
     term, time_ms: the term and the shard's time at the base's point.
     began_ms, commands: the shard's time and the replica's command count when the base was started.
-    through: the highest index in any checkpoint read so far.
+    through: the highest log index that any checkpoint read so far includes.
     saved: whether every checkpoint on disk is complete up to the point.
     files: the hashes of the large files that the shard's documents reference.
     files_after: the cursor for reading `files`; None when done.
     after: the cursor for reading checkpoints.
     codes, packs: the bundles and packs that the checkpoints reference.
-    records, rows, size: the checkpoints and history rows for the next object, and their size.
+    records, rows, size: the checkpoints and history rows collected for the base's next object, and their total size.
     objects: the number of objects submitted for upload.
     on_its_way: the number of objects still in flight.
     complete: whether all checkpoints have been read.
-    waiting_ms: when the wait for a bundle began.
-    ended: whether the `end` object has been uploaded.
+    waiting_ms: when the base began to wait for one of its bundles to be archived.
+    ended: whether the base's manifest, the object named `end`, has been uploaded.
     logs: the archived log objects with entries after the point.
     pack_check: the progress of verifying the packs; None until the store has listed them.
     """
@@ -123,11 +123,12 @@ class Base:
 
 
 class BaseWriter:
-    """The writer of base backups for the shards that this node leads. It writes one at a time, under a rate limit.
+    """The writer of base backups for the shards that this node leads. It writes one base at a time, under a rate limit.
 
     boot: this node's boot count.
     written: called when a base is complete.
-    lost: called with a shard that already has a base, if the object store has lost any of the shard's packs.
+    lost: called with a shard when the object store has lost any of the shard's packs, provided that the shard already has a
+    base.
     hurry_log: starts the next log object without waiting for the usual interval.
     """
 

@@ -20,7 +20,7 @@ class CodeShipper:
     """The uploader of code bundles, which tracks the bundles that the archive already has.
 
     bundle: returns a bundle by its hash, or None if this node does not have it.
-    missing: the set to which to add the bundles that must be fetched from peers.
+    missing: a shared set, to which this class adds the bundles that the node must fetch from its peers.
     """
 
     def __init__(

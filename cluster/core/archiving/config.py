@@ -10,17 +10,19 @@ from dataclasses import dataclass
 class ArchiveConfig:
     """A node's settings for continuous backup and cold storage.
 
-    every_ms: the interval between two log objects.
+    every_ms: the interval between two uploads of new log entries.
     object_bytes: the size limit for the entries or checkpoints in one object.
-    backlog_bytes: the maximum amount of log that a node retains only because it is not archived yet.
+    backlog_bytes: the maximum size of the log entries that a node retains only because they are not archived yet.
     base_commands, base_every_ms: a shard gets a new base after `base_commands` commands. If the shard has changed at all, it
     also gets one after `base_every_ms`.
     base_bytes_per_second: the rate at which checkpoints are read for bases. The default uses about 5% of a core.
-    file_bytes_per_second: the rate limit for uploading large files, and for downloading those that no client is waiting for.
+    file_bytes_per_second: the rate limit for uploading large files. It also applies to downloading a file, unless a client is
+    waiting for that file.
     cold_after_ms: the idle time after which a document is offloaded; 0 disables offloading.
-    cold_bytes_min: smaller checkpoints are not offloaded, because the stub that replaces them on disk would take as much space.
+    cold_bytes_min: the smallest checkpoint that is offloaded. A smaller one would save no disk space, because an offloaded
+    checkpoint is replaced by a stub.
     kept_ms: the retention period of the archive.
-    address: the address of the store, which must be the same on all nodes.
+    address: the address of the object store, which must be the same on all nodes.
     """
 
     every_ms: float = 5_000.0

@@ -36,8 +36,8 @@ class LogEvidence(NamedTuple):
 class Evidence(NamedTuple):
     """One node's evidence on whether an archive was written by this cluster, and not by a diverged copy of it.
 
-    shipped: whether a local replica has recorded that it archived data there.
-    refuted: whether a local replica has found that the log in that archive differs from its own.
+    shipped: whether a local replica has a record that its shard's data was uploaded to this archive.
+    refuted: whether a local replica has found that the log in this archive differs from the replica's own log.
     knows_other_history: whether a local replica has found such a difference in any archive.
     directories: the data directory id of each node that this node knows.
     """

@@ -46,13 +46,16 @@ LATE_MS: Final = DAY_MS / 2
 class _Shipment:
     """The state of one large file's upload to the archive.
 
+    The file is uploaded in pieces, each of which is one object and consists of several chunks.
+
     parts: the chunks of the current piece that have been read.
     done: the number of chunks in earlier pieces.
-    name, named_ms: the name of the object that is being uploaded, or None, and when that name was chosen. The object is a piece
-    of the file or a retention hint.
-    in_doubt: whether to check first if the store already has the file.
+    name, named_ms: the name of the object that is being uploaded, or None, and when that name was chosen. The object is either
+    a piece of the file or a marker that tells retention that the file is in use again.
+    in_doubt: whether to check, before uploading, that the object store does not already have the file.
     asked: whether that check is in flight.
-    withdrawn: whether replicas may have cleared the file's `archived` flag.
+    withdrawn: whether other replicas may have cleared the file's `archived` flag, which they do when a command references the
+    file again.
     """
 
     hash: str
@@ -77,7 +80,7 @@ class FileShipper:
 
     bytes_per_second: the rate limit.
     kept_ms: the retention period of the archive.
-    checked: called when all unverified files of a shard have been found in the archive or uploaded.
+    checked: called once every file of a shard that needed verifying has been either found in the archive or uploaded.
     """
 
     def __init__(

@@ -48,7 +48,7 @@ _NOTED = NEED_CODE | {_HEAL}
 
 
 class LogObject(NamedTuple):
-    """A summary of a log object that this node has shipped.
+    """A summary of an object with log entries that this node has uploaded to the archive.
 
     healed: for each shard, the index of the last entry that contains a heal.
     began_ms: when the object was started.
@@ -67,7 +67,7 @@ Unreadable = Callable[[ShardReplica, StorageDamaged, float], None]
 
 
 class _Held(NamedTuple):
-    """A log object whose upload waits until the bundles in `codes` are archived, or until `until_ms`.
+    """A log object whose upload waits until the bundles in `codes` are archived, but no longer than until `until_ms`.
 
     stored: called with the current time once the upload has succeeded.
     """

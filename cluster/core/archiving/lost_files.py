@@ -35,11 +35,13 @@ RECHECK_MS: Final = 600_000.0
 class _Fetch:
     """The state of one large file's download from the archive.
 
-    places: the clusters whose archives may have the file, with None for this cluster. The first is tried next.
-    piece: the number of the next object.
-    number: the number of the next chunk.
+    The archive stores the file in pieces, each of which is one object and consists of several chunks.
+
+    places: the clusters whose archives may have the file, in the order in which they are tried. None stands for this cluster.
+    piece: the number of the next piece to download.
+    number: the number of the next chunk to store.
     parts: the downloaded chunks that are not stored yet.
-    until_ms: the deadline of the current request; infinite before the first.
+    until_ms: the deadline of the current request; infinite before the first request.
     """
 
     __slots__ = ("hash", "number", "parts", "piece", "places", "receipt", "sha", "size", "until_ms")
@@ -58,7 +60,7 @@ class _Fetch:
 class LostFiles:
     """The downloader of large files that exist only in the archive.
 
-    bytes_per_second: the rate limit for files that no client is waiting for.
+    bytes_per_second: the download rate limit. It does not apply to a file that a client is waiting for.
     """
 
     def __init__(self, context: CoreContext, files: Files, downloads: Downloads, bytes_per_second: int) -> None:

@@ -39,9 +39,9 @@ Checked = Callable[[PackCheck | Exception, float], None]
 
 
 class LostPacks:
-    """A verifier that checks the packs that bases reference, and tracks the shards with a missing or corrupt pack.
+    """A verifier of the packs that base backups reference. It tracks the shards that have a missing or corrupt pack.
 
-    missing: one such pack for each affected shard.
+    missing: for each of those shards, one of its missing or corrupt packs.
     """
 
     def __init__(self, cluster: str, downloads: Downloads) -> None:

@@ -40,8 +40,8 @@ class Ownership:
     """The check that keeps a node from writing to an archive that a diverged copy of its cluster has written.
 
     trouble: the error of the last attempt to sample the archive (`Survey`); empty if it succeeded.
-    ask_again: called with the time from which `admits` may return a different result.
-    refuted: called with a replica whose log differs from the archived log, and with the archive's id.
+    ask_again: called with the time at which to call `admits` again, because its result may then be different.
+    refuted: called when a replica's log differs from the archived log. The arguments are the replica and the archive's id.
     """
 
     def __init__(

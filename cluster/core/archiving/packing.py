@@ -60,7 +60,7 @@ class _Search:
     after: the cursor for reading checkpoints.
     found, rows: the checkpoints and last history rows for the next pack.
     pack: the name of the pack in flight; empty if there is none.
-    packed_ms: when its upload started.
+    packed_ms: when the upload of that pack started.
     """
 
     replica: ShardReplica
@@ -86,8 +86,8 @@ class Packer:
     """The scanner that finds idle documents in the shards that this node leads, and offloads them to the archive in packs.
 
     boot: this node's boot count.
-    shares_archive: whether a peer has reported the same archive id.
-    ask: requests the archive id from the nodes of the given shards.
+    shares_archive: returns whether a peer has reported the same archive id as this node.
+    ask: asks the nodes that host the given shards for their archive ids.
     """
 
     def __init__(

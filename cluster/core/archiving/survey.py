@@ -24,7 +24,7 @@ commands.
 
 
 class Fingerprint(NamedTuple):
-    """The term and timestamp of a log entry, which distinguish the entries that two diverged logs have at the same index.
+    """The term and timestamp of a log entry, which reveal whether two logs have different entries at the same index.
 
     The term alone is not enough, because both logs may use the same term. Payloads cannot be compared, because isolating a
     command changes the payload of its archived entry.
@@ -39,7 +39,8 @@ class Fingerprint(NamedTuple):
 class Sample(NamedTuple):
     """A reference to one archived log entry, which a node compares with its own log.
 
-    fingerprint: None if only the entry's index is known, from a progress report for an idle shard.
+    fingerprint: the entry's term and timestamp. It is None if the sample comes from an idle shard's progress report, which has
+    only the entry's index.
     """
 
     shard: ShardId
@@ -52,8 +53,8 @@ class Survey(NamedTuple):
     """A sample of an archive's writers and newest log entries, used to check that this cluster wrote the archive.
 
     directories: the data directory id of each node that has registered in the archive.
-    writers: the nodes that shipped the samples.
-    days: the newest day on which each shard was sampled.
+    writers: the nodes that uploaded the sampled entries.
+    days: for each shard, the upload day of its newest sampled entry.
     """
 
     directories: dict[NodeId, bytes]

@@ -24,7 +24,7 @@ class Uploads:
 
     outgoing: the uploads that the I/O layer has not collected yet.
     trouble: the error of the last upload; empty if it succeeded.
-    ended: why archiving has stopped; empty while it has not.
+    ended: the reason why archiving has stopped; empty while archiving continues.
     keeps_versions: whether the store was found to keep deleted objects as old versions.
     replaces: whether the store was found to ignore conditional writes and overwrite objects.
     """

@@ -40,8 +40,8 @@ class Question(NamedTuple):
     """The identity of a query on an aggregate, a secondary index or a feed. Requests with the same identity share one result.
 
     name: the name of the aggregate or index.
-    page: the requested page of the index, or the feed token for the aggregate.
-    who: the caller's principal if the index's results depend on the caller. Otherwise empty.
+    page: for an index, the requested page. For a feed, the token from which to resume.
+    who: the principal that sent the query, if the index's results depend on the principal. Otherwise empty.
     """
 
     space: str

@@ -23,7 +23,7 @@ from cluster.shard.replica import ShardReplica
 
 
 class _Stream(NamedTuple):
-    """An internal client stream, and the background task of a shard leader that owns the stream."""
+    """A client stream through which documents reach other documents, with the shard leader's task that owns the stream."""
 
     number: int
     leader_task: LeaderTask

@@ -30,9 +30,10 @@ class Token(Struct, frozen=True, array_like=True):
     """A consumer's position in a feed, which the consumer passes back to resume.
 
     mark: identifies the aggregate and the cluster.
-    begin: the key hash at which the next request starts its pass over the shards.
+    begin: the key hash at which the next request starts. Each request visits the shards in hash order.
     more: whether a shard that comes before `begin` has more changes to deliver.
-    cursors: pairs of a hash range's end and its cursor. Together, the ranges cover the whole hash space.
+    cursors: for each hash range, the end of the range and the consumer's position in the range's changes. Together, the ranges
+    cover the whole hash space.
     """
 
     mark: bytes

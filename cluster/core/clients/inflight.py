@@ -27,8 +27,8 @@ _Owed = dict[Key, tuple[ShardId, float]]
 class InflightOperations:
     """A table of the operations that were forwarded to peers and await a response.
 
-    For each peer, it records every operation's shard and send time, oldest first. Long-polling live queries have a longer
-    timeout, so `_standing` holds them separately.
+    For each peer, it records every operation's shard and send time, oldest first. The long-poll requests of live queries have a
+    longer timeout, so they are kept separately, in `_standing`.
     """
 
     __slots__ = ("_by_node", "_looked_at_ms", "_standing")

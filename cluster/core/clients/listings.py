@@ -49,8 +49,8 @@ class Listing:
     after: the last key that was listed in that range.
     later: the start hash and last listed key of each remaining range in the token.
     foreign: whether the token's range starts in the middle of this shard. This happens if the token is invalid, or if another
-    gateway issued it after a split that this node has missed. In the latter case, the leader rejects the request and reports
-    the split.
+    gateway issued it after a split that this node has missed. If this node has missed a split, the shard's leader rejects the
+    request and reports the split.
     """
 
     shard: ShardId

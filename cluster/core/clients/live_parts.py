@@ -37,10 +37,10 @@ class _Shard:
 
     read: the partial result as decoded by `Followed.read`, or None before the first response.
     complete, left_out: see `Found`.
-    mark, term: the fingerprint of that response and the leader's term.
+    mark, term: a fingerprint of the latest response, and the term of the leader that sent it.
     asked: the ID of the outstanding request, or 0.
     ask_ms: when to send the next request.
-    awaited: whether the current round is waiting for this shard.
+    awaited: whether the current round, which requests a fresh result from every shard, is still waiting for this shard.
     """
 
     start: int

@@ -62,12 +62,13 @@ _encode = msgspec.json.encode
 class _Watcher:
     """One client's subscription to a live query.
 
-    state: the version of the result that the client has. It is negated if the client was also sent a newer, unpublished result.
+    state: the version of the result that the client has. It is stored as a negative number if the client was also sent a newer
+    result that the other clients have not been sent yet.
     at: the position that the client has.
     code_hash: the hash of the code whose gate admitted the client.
-    welcome: whether the result includes every write that was acknowledged before the client subscribed.
+    welcome: whether the query's result now includes every write that was acknowledged before the client subscribed.
     answered: whether the client has been notified that the watch is open.
-    answer_by_ms: the deadline for that notification, after which the watch is rejected.
+    answer_by_ms: the deadline for that notification. If the deadline passes, the watch is rejected.
     """
 
     asker: Asker
@@ -86,11 +87,14 @@ class _Watcher:
 class _Live:
     """The state of one live query (a watch of an aggregate or index page), shared by all of its viewers on this node.
 
+    The node queries all shards in rounds, merges their responses, and publishes the merged result to the viewers.
+
     first: the principal that started the query.
     arrived: unprocessed responses from shards.
     coming: new viewers that are waiting for the current round of requests.
     next: new viewers that are waiting for the following round.
-    answer, about, state: the published result, its extra fields from `LiveParts.merge`, and its version.
+    answer, about, state: the published result, the extra fields that `LiveParts.merge` returned with it, and the result's
+    version.
     at: the latest position sent to any viewer.
     patch: the JSON Patch from the previous version, or empty if all viewers need the full view.
     view: the encoded full view, computed on demand.

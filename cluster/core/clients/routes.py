@@ -29,7 +29,7 @@ def first_stream(generation: int) -> int:
 class Routes:
     """Locates shard leaders and delivers client operations to them, either locally or by forwarding.
 
-    used: called whenever a client uses a shard that has a local replica.
+    used: called whenever a client uses a shard of which this node has a replica.
     patience_ms: the election timeout.
     """
 

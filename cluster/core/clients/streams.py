@@ -69,8 +69,9 @@ class LocalStream:
     """The state of one client stream that is connected to this node.
 
     owner: the local component that uses the stream, or None for an external client.
-    out_deltas, out_replies: the events to deliver in the current turn.
-    ended: recently ended watches, with their shards. The local replica may still send responses for them until it next runs.
+    out_deltas, out_replies: the deltas and replies to deliver in the current turn.
+    ended: recently ended watches, with their shards. A local replica may still send responses for such a watch until the
+    replica is next processed in a turn.
     """
 
     owner: Owner | None = None
@@ -85,9 +86,10 @@ class LocalStream:
 
 
 class LiveWatches(Protocol):
-    """The interface to live queries, which are watches of aggregates. They span all shards and so have no single leader.
+    """The interface to live queries, which are watches of aggregates.
 
-    `cluster.core.clients.live_queries` implements this interface.
+    A live query spans all shards, so no single shard leader can serve it. `cluster.core.clients.live_queries` implements this
+    interface.
     """
 
     def owns(self, number: int, watch: int) -> bool:
@@ -114,7 +116,8 @@ class LiveWatches(Protocol):
 class Streams:
     """The registry of this node's client streams, which routes their operations and delivers their responses and deltas.
 
-    Stream numbers are not reused after a restart, because a leader may still send responses for the previous process.
+    Stream numbers are not reused after a restart, because a leader may still send responses to the streams of this node's
+    previous process.
     """
 
     def __init__(self, context: CoreContext, routes: Routes) -> None:

@@ -81,7 +81,7 @@ class _Sum:
 
 
 class TallyCoalescer:
-    """A background task that coalesces local clients' increments into messages, with one message in flight per tally."""
+    """A background task that coalesces local clients' tally increments into messages. Each tally has one message in flight."""
 
     def __init__(self, context: CoreContext, streams: Streams) -> None:
         self._metadata = context.metadata

@@ -35,12 +35,12 @@ _NEVER = float("inf")
 
 @dataclass(slots=True)
 class _Missed:
-    """The redirect state for a shard that a client needs and whose leader has been unreachable since `since_ms`.
+    """The state for redirecting the clients of one shard, whose leader this node has been unable to reach since `since_ms`.
 
     told: each peer's latest reply about this shard: the term, the leader, the number of nodes that the peer cannot reach, and
-    the arrival time.
-    failures: the redirect errors to return to clients. Each lists the best gateways, with a different one first. Empty while
-    clients should wait on this node.
+    when the reply arrived.
+    failures: the errors that redirect clients. Each error lists the best gateways, and each puts a different gateway first.
+    Empty while clients should keep waiting on this node.
     """
 
     since_ms: float

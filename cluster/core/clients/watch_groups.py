@@ -35,8 +35,8 @@ class WatchGroup:
     """A set of local watches that receive the same deltas, which the leader sends to this node only once.
 
     deltas: the deltas that some members have not received yet.
-    late: the members that have not received them, longest waiting first. It is not a plain dict, which would have to skip all
-    removed entries to find its first one.
+    late: the members that have not received those deltas, longest waiting first. A plain dict would be too slow here, because
+    it has to skip all removed entries to find its first entry.
     """
 
     name: WatchGroupName
@@ -48,7 +48,7 @@ class WatchGroup:
 class WatchMultiplexer:
     """Fans out each delta that a leader sends for a watch group to the group's local watches.
 
-    passed_on: the flow-control credit that is due to leaders and that `Streams` has not sent yet.
+    passed_on: the flow-control credit that this node owes to leaders for their deltas, and that `Streams` has not sent yet.
     """
 
     def __init__(self) -> None:

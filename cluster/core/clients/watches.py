@@ -23,7 +23,7 @@ def unserved(shard: ShardId) -> Failure:
 
 
 class ArgumentsChange(NamedTuple):
-    """A pending change to a watch's arguments, with the previous values in case the leader rejects it.
+    """A pending change to a watch's arguments. It keeps the previous arguments in case the leader rejects the change.
 
     before: the previous arguments and their version.
     version: the version of the new arguments.
@@ -36,20 +36,22 @@ class ArgumentsChange(NamedTuple):
 
 @dataclass(slots=True)
 class Watch:
-    """A client's subscription to a document, as tracked by the gateway's node so that it can be reopened after a failover.
+    """A client's subscription to a document. The gateway's node tracks it in order to reopen it after a failover.
 
     node: the node that currently serves the watch, or None.
     answer_by_ms: the deadline for the first response, after which the watch fails.
     version: the version of the arguments in the last delivered delta. `operation` has the latest requested arguments.
     asked: every node to which the watch was ever sent. Any of them may start to serve it, because a delayed request can arrive
     after that node has become the leader again.
-    opening: whether `node` has yet to confirm the watch. Flow-control credit is withheld until then, because it would be lost.
+    opening: whether `node` has yet to confirm the watch. No flow-control credit is sent until then, because credit that arrives
+    before the watch is open would be lost.
     opened_at: the client's position when the watch was sent to `node`.
     requests: the number of requests to open the watch that were sent with the current arguments.
-    outdated_requests: the number sent with earlier arguments. Their rejection does not imply that the current ones are invalid.
+    outdated_requests: the number of such requests that were sent with earlier arguments. If one of them is rejected, the
+    current arguments may still be valid.
     presented_ms: when the last presence update was forwarded.
     crowd: the watch group to which the watch belongs, if any.
-    starved: whether the watch has run out of credit. No node serves it until the client grants more.
+    starved: whether the watch has run out of flow-control credit. No node serves the watch until the client grants more credit.
     """
 
     operation: Operation

@@ -29,7 +29,7 @@ and each retry costs a few milliseconds.
 
 
 class AnalysedLoader:
-    """A `runtime.Loader` that raises CodeMissing for a bundle until it has been analyzed in the background.
+    """A `runtime.Loader` that raises CodeMissing for a bundle until the bundle has been analyzed in the background.
 
     loader: loads the analyzed code.
     """

@@ -28,7 +28,7 @@ class FollowerProgress:
 
 @dataclass(slots=True)
 class Comparison:
-    """A pending query to all replicas for the documents that diverged in the entries (since, through].
+    """A leader's pending query that asks all replicas which documents diverged in the log entries in (since, through].
 
     waits_for: the replicas that have not responded yet.
     """
@@ -42,17 +42,18 @@ class Comparison:
 
 @dataclass(slots=True)
 class Examination:
-    """The investigation of one diverged document, in which the leader collects its state from all replicas.
+    """The investigation of one diverged document, in which the leader collects the document's state from all replicas.
 
     The leader accepts no commands for the document in the meantime.
 
     settled: the last entry that may contain commands for the document.
-    began_ms: when the document was first examined. This precedes the current attempt if the document had to wait for an offline
-    voter.
+    began_ms: when the document was first examined. If the examination was suspended to wait for an offline voter, this time is
+    earlier than the start of the current attempt.
     asked: the replicas that were queried, including the leader. Empty until the leader has applied `settled`.
-    outvoted: the replicas that responded and are not in the majority, or None until the leader finds itself in the majority.
-    superseded: the document's hash chain before the `heal` command, if the leader proposed one. `settled` is then that
-    command's entry.
+    outvoted: the replicas that responded and are not in the majority. None until the leader has established that its own copy
+    is in the majority.
+    superseded: if the leader has proposed a `heal` command, the document's hash chain before that command. `settled` is then
+    the entry that contains the command.
     healing: the replicas that were sent the majority's checkpoint, each with the hash chain that it must confirm.
     """
 
@@ -82,9 +83,10 @@ class ShardComparison:
     postponed: the range of entries to compare next.
     unanswered: the number of consecutive comparisons to which some replica did not respond.
     suspected: the documents that are queued for examination.
-    waiting: the documents whose examination is suspended, each with the time at which it began. Each waits either for an
-    offline voter that is needed to form a majority, or until its epoch can be raised.
-    retries: for each document with an unresolved divergence, when its next examination is due and the backoff that follows it.
+    waiting: the documents whose examination is suspended, each with the time at which the examination began. A document waits
+    either for an offline voter that is needed to form a majority, or until the document's epoch can be raised.
+    retries: for each document with an unresolved divergence, when its next examination is due, and the delay before the
+    examination after that.
     """
 
     term: Term

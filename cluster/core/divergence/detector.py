@@ -72,7 +72,9 @@ _NEVER = float("inf")
 
 
 class DivergenceDetector:
-    """Detects and repairs diverged replicas of the shards that this node leads. For other shards, it answers their leaders.
+    """Detects and repairs diverged replicas of the shards that this node leads.
+
+    For the shards in which this node is a follower, it answers the leaders' divergence queries.
 
     connected: the peers that can be queried.
     stored: the divergence reports that were persisted before the node started.

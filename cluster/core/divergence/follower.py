@@ -27,7 +27,10 @@ Question = CompareRequest | EvidenceRequest
 
 
 class FollowerComparer:
-    """Responds to leaders' divergence queries for all local follower replicas, and repairs or freezes documents as ordered."""
+    """The follower side of divergence detection, for all local replicas.
+
+    It answers the leaders' queries, and repairs or freezes a document when the leader orders it to.
+    """
 
     def __init__(self, replicas: dict[ShardId, ShardReplica], reports: DivergenceReports) -> None:
         self._replicas = replicas

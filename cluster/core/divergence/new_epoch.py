@@ -21,8 +21,8 @@ class EpochPlan(NamedTuple):
     """The action that raises a diverged document's epoch before the document serves clients again. The default is no action.
 
     heal: the command that raises the epoch.
-    freezes: whether to freeze the document instead, because the log version does not support `heal` commands. An operator's
-    thaw then raises the epoch.
+    freezes: whether to freeze the document instead, because the log version does not support `heal` commands. The epoch is then
+    raised when an operator thaws the document.
     """
 
     heal: LogCommand | None = None

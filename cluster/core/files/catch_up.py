@@ -27,7 +27,7 @@ KNOWN_MS: Final = 10_000.0
 class FileCatchUpTracker:
     """Checks whether the target node of a replica move has all of the shard's large files.
 
-    It implements both sides: the leader's query and the learner's reply.
+    It implements both sides: the leader's query and the reply of the learner on the target node.
     """
 
     def __init__(self, context: CoreContext, files: Files) -> None:

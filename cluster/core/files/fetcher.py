@@ -38,8 +38,8 @@ class _Download:
     refused: the nodes that do not have the file or did not respond.
     lacking: the nodes in `refused` that reported that they do not have the file.
     archived: whether a sender reported that the file is in the archive.
-    asked_ms: when the last request was sent, or infinity while the next one is rate-limited.
-    due_ms: when the rate-limited request may be sent, or infinity.
+    asked_ms: when the last request was sent, or infinity while the rate limit delays the next request.
+    due_ms: when the delayed request may be sent, or infinity if there is none.
     """
 
     __slots__ = ("archived", "asked_ms", "due_ms", "lacking", "number", "receipt", "refused", "sha", "size", "source")

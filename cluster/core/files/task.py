@@ -15,7 +15,7 @@ from cluster.shard.model.uploads import Uploads
 
 
 class FilesTask:
-    """The background task that replicates, downloads and garbage-collects large files. It is idle on a node that has none."""
+    """The background task that replicates, downloads and garbage-collects large files. It is idle on a node without files."""
 
     def __init__(
         self,

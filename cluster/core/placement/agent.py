@@ -31,7 +31,7 @@ LOOK_AT_CLOCK_EVERY = 16
 
 
 class PlacementAgent:
-    """A background task that reports to the placement controller and executes its orders.
+    """A background task that reports to the placement controller and executes the controller's orders.
 
     On the node that leads the system shard, it also runs the controller.
 

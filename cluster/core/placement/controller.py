@@ -49,7 +49,7 @@ class _Reporter:
 
 @dataclass(slots=True)
 class _Told:
-    """The latest state of a shard, as its leader's node reported it to the placement controller.
+    """The latest state of a shard, as reported to the placement controller by the node that leads the shard.
 
     report: the same state in the planner's format, converted on first use.
     """

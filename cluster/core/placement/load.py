@@ -187,7 +187,7 @@ class LoadMeter:
 class _Busy:
     """The load measurements of a shard whose CPU usage is high enough to consider a split.
 
-    ran_ms: the time spent in apply since `since_ms`.
+    ran_ms: the time spent applying the shard's log since `since_ms`.
     lowest: the lowest fraction of a core that the shard used in any measurement interval.
     sampled: the number of sampled commands per document.
     """
@@ -267,7 +267,7 @@ class SizeCounter:
 class _Count:
     """The result of a shard's latest size scan.
 
-    commands: the number of commands that had run by then.
+    commands: the number of commands that the shard had run at the time of the scan.
     rest_ends_ms: the earliest time for the next scan.
     """
 

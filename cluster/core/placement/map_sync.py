@@ -24,7 +24,7 @@ from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, Placement, Split
 class MapSync:
     """Proposes a shard map update to the system shard when the members of a shard that this node leads have changed.
 
-    streams: carries the proposals.
+    streams: the client streams over which the proposals are sent.
     """
 
     def __init__(self, streams: Streams, router: Router) -> None:

@@ -28,7 +28,9 @@ NOTHING_SENT = (0, float("-inf"))
 
 
 class PlacementReporter:
-    """Sends the placement controller incremental reports on the shards that this node leads and the peers that it cannot reach.
+    """Sends this node's incremental reports to the placement controller.
+
+    The reports cover the shards that this node leads and the peers that this node cannot reach.
 
     leader: returns a shard's leader, as far as this node knows.
     send: sends a report to the controller's node, which may be this one.

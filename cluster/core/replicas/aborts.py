@@ -38,7 +38,7 @@ class Inquiry:
     term: the term in which the replica polled as the leader, or 0 if it is not the leader.
     since_ms, asked_ms: the times of the first and the last query.
     final_at: see `AbortReply`.
-    forced: the operator's reason, if an operator forced the abort and accepts the loss of acknowledged commands.
+    forced: if an operator forced the abort and accepted the loss of acknowledged commands, the reason that the operator gave.
     """
 
     parked: Parked

@@ -45,7 +45,7 @@ from cluster.storage.keys import document_of
 class BasePoint:
     """The log position and lineage of a base that is being installed. See `cluster.archive.bases.BaseEnd`.
 
-    staged: the number of entries that are installed together with the base.
+    staged: the number of log entries after the base that are installed together with it.
     """
 
     index: LogIndex
@@ -71,7 +71,7 @@ class _Staged:
 class ArchivedReplicas:
     """The receiver that installs archived bases and log entries into this node's replicas during a quorum recovery.
 
-    Its methods raise QuorumStands, and change nothing, if the shard has a majority without the fenced nodes.
+    Its methods raise QuorumStands, and change nothing, if the shard still has a quorum without the lost nodes.
     """
 
     def __init__(

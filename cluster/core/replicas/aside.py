@@ -34,7 +34,8 @@ CopyShard = Callable[[ShardId, ShardId], Iterator[Batch]]
 class ReservesAside:
     """A background task that moves the data of a node's reserve replicas to separate storage keys and back.
 
-    It must run first in each turn, because its reads do not see the writes that are still in the turn's batch.
+    It must run first in each turn, because its reads would miss any writes that other components had already added to the
+    turn's batch.
     """
 
     def __init__(

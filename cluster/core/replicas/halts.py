@@ -81,7 +81,7 @@ class _Order:
 class _Halt:
     """The state of one replica's halt at a command.
 
-    replies: the latest reply of each other replica, with its time.
+    replies: each other replica's latest reply about whether it has applied the command, with the time of the reply.
     """
 
     replica: ShardReplica

@@ -25,7 +25,7 @@ LAGGING_AFTER_MS: Final = 5_000.0
 class Lagging(NamedTuple):
     """A follower that is behind its leader and is making no progress.
 
-    last: the last index that it has.
+    last: the index of the last entry that the follower has.
     since_ms: when it last made progress.
     """
 
@@ -37,7 +37,7 @@ class Lagging(NamedTuple):
 
 
 class LaggingReplicas:
-    """A monitor that detects stalled replication to the followers of this node's leaders."""
+    """A monitor that detects stalled replication to followers in the shards that this node leads."""
 
     def __init__(self, context: CoreContext, transfers: Transfers) -> None:
         self._replicas = context.replicas

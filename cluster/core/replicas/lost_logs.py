@@ -55,7 +55,7 @@ class _Report:
 class LostLogs:
     """The component that takes down replicas whose Raft log is lost or corrupt, and gets them replaced.
 
-    blank: whether this node's store replaced a lost one, so that the node does not know which replicas it had.
+    blank: whether this node's store replaced a lost store. If so, the node does not know which replicas it used to have.
     """
 
     def __init__(

@@ -61,7 +61,7 @@ class QuorumRecovery:
 
     It reports the node's replicas, fences the lost nodes, and forces a surviving replica to become its shard's only voter.
 
-    agreed: for each shard, the last plan that this node has accepted since it last fenced a node.
+    agreed: for each shard, the last recovery plan that this node has accepted since it last fenced a node.
     """
 
     def __init__(

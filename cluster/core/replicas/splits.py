@@ -45,7 +45,7 @@ class SplitExecutor:
     """A background task that executes the shard splits on this node, and cleans up after them.
 
     locate: starts a search for a shard's leader.
-    report: proposes to the system shard that a split is finished. Called on the child's leader.
+    report: reports a finished split to the system shard. Called on the node that leads the child.
     """
 
     def __init__(

@@ -28,7 +28,7 @@ LOOKED_AT_PER_TURN = 1024
 
 
 class _NodeNews:
-    """A change in a peer's liveness, with the groups that have not been examined for it yet.
+    """A change in a peer's liveness, with the Raft groups that have yet to be checked for whether the change affects them.
 
     restarted: whether the peer's process restarted.
     shards: the groups to examine, in reverse order.
@@ -45,8 +45,8 @@ class _NodeNews:
 class Unquiescer:
     """A background task that wakes quiescent Raft groups at a limited rate, giving priority to groups that clients use.
 
-    Each group is queued together with the nodes that have restarted. Followers on those nodes have lost their volatile state,
-    so the leader must probe them again.
+    Each group is queued together with a list of the nodes that have restarted. Followers on those nodes have lost their
+    volatile state, so the leader must probe them again.
     """
 
     def __init__(self, context: CoreContext) -> None:

@@ -36,8 +36,8 @@ class _Search:
 
     peer: the peer with the outstanding request, or None.
     refused: the peers that could not supply the history in this round.
-    pause_ms: the backoff before the next round.
-    due_ms: when the next request may be sent, or infinity while one is outstanding.
+    pause_ms: the delay before the next round.
+    due_ms: when the next request may be sent, or infinity while a request is outstanding.
     """
 
     replica: ShardReplica
@@ -51,7 +51,7 @@ class _Search:
 class HistoryPuller:
     """Fetches missing document history from peers for all replicas of one node.
 
-    patience_ms: the base timeout, about one election timeout.
+    patience_ms: the initial timeout of a request, about one election timeout.
     keep_ms: returns the longest history retention period of any space.
     """
 

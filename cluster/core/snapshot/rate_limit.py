@@ -13,11 +13,11 @@ DOUBLINGS_MAX = 16
 class TokenBucket:
     """A token bucket that limits the bytes sent per second.
 
-    A frame may be sent whenever the balance is positive. Its size is charged afterwards and may make the balance negative, so a
-    frame that is larger than the burst is not blocked, but delays the next one.
+    A frame may be sent whenever the token count is positive. The frame's size is subtracted afterward, and may make the count
+    negative. A frame that is larger than `burst_bytes` is therefore never blocked, but it delays the next frame.
 
     bytes_per_second: the refill rate, which must be positive.
-    burst_bytes: the maximum balance, which must be positive.
+    burst_bytes: the maximum token count, which must be positive.
     """
 
     __slots__ = ("_balance", "_burst", "_per_ms", "_since_ms", "charged")

@@ -57,7 +57,7 @@ class SnapshotReceiver:
     """Receives and installs snapshots for all replicas of one node.
 
     installed: the number of snapshots installed.
-    patience_ms: the base timeout after which a chunk is requested again, about one election timeout.
+    patience_ms: the initial timeout after which a chunk is requested again, about one election timeout.
     """
 
     def __init__(self, patience_ms: float) -> None:

@@ -58,8 +58,8 @@ class SnapshotEnd(Struct, frozen=True, array_like=True):
 
     meta: the snapshot's log position.
     now_ms: the shard's time at that position.
-    doubted: whether some checkpoints may have diverged. If so, the receiver's copies of them do not count toward a majority
-    when replicas are compared.
+    doubted: whether some of the snapshot's checkpoints may belong to diverged documents. If so, the receiver's copies of these
+    checkpoints do not count toward a majority when replicas are compared.
     start, end: the shard's hash range when the last checkpoint was read. Documents outside it may be missing from the snapshot,
     even if the receiver finds commands for them in the log.
     """
@@ -94,11 +94,11 @@ class _Outgoing:
     number: the ID of the transfer between the two nodes.
     point: the snapshot's log index.
     heard_ms: when the receiver last requested a chunk.
-    pull: that request, until it is answered.
+    pull: the receiver's latest request, until it is answered.
     after: the key after which the requested chunk starts.
     doubted: whether a document was suspected of divergence when the transfer began.
-    offered: whether the snapshot has been offered to the receiver. Before the offer, the sender checkpoints all documents with
-    unsaved changes up to `point`.
+    offered: whether the snapshot has been offered to the receiver. Before the offer, the sender writes checkpoints so that all
+    changes up to `point` are on disk.
     """
 
     replica: ShardReplica
@@ -115,8 +115,9 @@ class _Outgoing:
 class SnapshotSender:
     """Sends snapshots and history from all replicas of one node, under a shared rate limit.
 
-    patience_ms: about one election timeout. A transfer is abandoned after SILENT_PATIENCES times this long without a request.
-    responds: returns whether a node both sends heartbeats and replies to them.
+    patience_ms: about one election timeout. A transfer is abandoned if the receiver requests nothing for SILENT_PATIENCES *
+    `patience_ms`.
+    responds: returns whether a node both sends its own heartbeats and replies to this node's.
     """
 
     def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, responds: Callable[[NodeId], bool]) -> None:

@@ -55,7 +55,7 @@ class TransferConfig:
 
     bytes_per_second: the rate limit for all snapshots and history that this node sends.
     chunk_bytes: the size of one chunk.
-    patience_ms: the base timeout after which a request is retried, about one election timeout.
+    patience_ms: the initial timeout after which a request is retried, about one election timeout.
     history_ms: returns the longest history retention period of any space.
     """
 

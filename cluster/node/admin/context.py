@@ -87,7 +87,8 @@ async def no_metrics() -> Mapping[str, float]:
 class EpochsRead:
     """A cache of the epochs in the most recently read document history.
 
-    Every page of a history lists all epochs, and a document that was often deleted and recreated can have thousands.
+    The cache avoids reading the epochs again for each page. Every page of a history lists all epochs, and a document that was
+    often deleted and recreated can have thousands of them.
     """
 
     def __init__(self) -> None:
@@ -107,7 +108,7 @@ class AdminContext:
 
     code: runs a function that may first have to wait for a bundle to be compiled.
     nodes: returns the status of every known node.
-    explain_node: returns the evidence for gossip's view of a node.
+    explain_node: returns the evidence on which gossip bases its opinion of whether a node is alive.
     ask: sends an operation to the leader of its document's shard.
     ask_node: sends an operation to a node.
     leaders: calls the leader of a shard.
@@ -117,14 +118,14 @@ class AdminContext:
     node_metrics: see `cluster.node.node_metrics`.
     times: the latency of client calls.
     packets: the TCP packet counts for each peer.
-    streams, streams_max: each principal's open streams on this node, and their limit.
+    streams, streams_max: the open streams of each principal on this node, and the limit on their number per principal.
     expiries: returns the expiry time of each credential, in Unix seconds.
     settings: this node's settings as strings, without secrets.
     security: None in a plain cluster.
     chaos: the setting that determines which faults operators may inject.
     delayed_links: delays this node's outgoing peer traffic for fault injection.
-    archive_days: the retention setting, or None without an archive.
-    read_archive: calls a function with the archive in a thread; None without an archive.
+    archive_days: the archive's retention period in days, or None without an archive.
+    read_archive: runs a function in a thread and passes it the archive; None without an archive.
     monotonic_ms, wall_ms: the node's clocks.
     histories: a cache for paginated reads of histories.
     freezing: a lock that is held while the list of shards excluded from automatic placement is updated.

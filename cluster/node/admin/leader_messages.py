@@ -85,7 +85,7 @@ class FindPendingResponse(Struct, frozen=True):
 class FindHeldRequest(Struct, frozen=True):
     """A query that asks which of `fields` hold a value in at least one document of `space`.
 
-    keys, prefix, percent: the deployment's rollout plan.
+    keys, prefix, percent: the rollout plan of the deployment that is being checked.
     end: the end of the shard's hash range in the caller's shard map.
     """
 
@@ -150,7 +150,7 @@ class Blocker(Struct, frozen=True):
 
 
 class SetMaintenanceResponse(Struct, frozen=True):
-    """The current maintenance, and the shards that blocked the requested one."""
+    """The node that is currently in maintenance, and the shards that prevented the requested maintenance from starting."""
 
     maintenance: Maintenance | None = None
     changed: bool = False
@@ -183,7 +183,7 @@ class NodePlacement(Struct, frozen=True):
 
 
 class ExplainPlacementResponse(Struct, frozen=True):
-    """The state of the placement controller. The fields after `frozen_shards` are UNSET until it has computed a plan."""
+    """The state of the placement controller. Fields after `frozen_shards` are UNSET until the controller has a plan."""
 
     node_id: str = ""
     term: int = 0

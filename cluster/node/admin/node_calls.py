@@ -95,8 +95,8 @@ separate nested fields.
 class NodeCall(Struct, frozen=True):
     """An admin call that is forwarded to another node. It is encoded as MessagePack, because requests can contain bytes.
 
-    answers: the version of the response schema that the calling node knows (`ANSWERS`). Newer fields are removed from the
-    response, because that node's gateway would reject them.
+    answers: the version of the response schema that the calling node knows (`ANSWERS`). Fields from later versions are removed
+    from the response, because the calling node's gateway would reject them.
     """
 
     method: str
@@ -108,8 +108,8 @@ class NodeCall(Struct, frozen=True):
 class NodeAnswer(Struct, frozen=True):
     """The response to a forwarded admin call.
 
-    Errors are carried here and not in `Reply.failure`, because the calling node would read that field as information about the
-    leader of shard 0.
+    Errors are carried here and not in `Reply.failure`, because the calling node would interpret `Reply.failure` as information
+    about the leader of shard 0.
     """
 
     response: Row = {}

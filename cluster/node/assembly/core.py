@@ -37,7 +37,7 @@ NOTICE_AFTER_MS = 50.0
 
 @dataclass(frozen=True, slots=True)
 class Core:
-    """The node core, the loader that compiles its programs, and the record of its handler failures."""
+    """The node core, together with the loader that compiles document code and the record of handler failures."""
 
     node_core: NodeCore
     loader: AnalysedLoader

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 
 class SavedPeers:
-    """The persistent list of peer addresses in the cluster file, which also seeds gossip."""
+    """The list of peer addresses that is persisted in the file CLUSTER. Gossip also uses these addresses as seeds."""
 
     def __init__(self, config: NodeConfig, cluster_file: ClusterFile, gossip: NodeGossip) -> None:
         self._config = config

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 class Storage:
     """An open data directory, and the files that record how the previous process ended.
 
-    cluster_file: the contents of the cluster file at startup.
+    cluster_file: the contents of the file CLUSTER at startup.
     generation: the number of this boot, which is already durable.
     """
 

@@ -90,7 +90,7 @@ class Shown:
     key: the fingerprint of the node's key, in hexadecimal.
     invitation: the invitation's secret, in hexadecimal; empty if the node has the cluster's secrets.
     secrets: the sequence number of the node's cluster secrets.
-    is_node: checks that a TLS-verified certificate belongs to a node that may receive these credentials.
+    is_node: checks that the peer's TLS-verified certificate belongs to a node that may receive these credentials.
     """
 
     tls: ssl.SSLContext
@@ -104,7 +104,7 @@ class Shown:
 class Bootstrap:
     """The result of bootstrapping: an open data directory and everything else that a node needs to start.
 
-    config: the node's configuration, with `advertise` filled in from the directory if necessary.
+    config: the node's configuration, with `advertise` filled in from the data directory if necessary.
     credentials: None in a plain cluster.
     """
 

@@ -56,7 +56,7 @@ def is_full(load: Load) -> bool:
 
 
 class GossipLiveness:
-    """The placement controller's view of each node's liveness according to gossip, and of when it last changed.
+    """The liveness of each node according to gossip, and the time of its last change, as input to the placement controller.
 
     Transitions to and from DEAD come from gossip's published membership, in which flapping is damped. Gossip alone never moves
     a replica: a replica is rebuilt only if its shard's leader has also lost contact with the replica's node.

@@ -108,8 +108,8 @@ class JoinServer:
     """The server that handles the registration requests (introductions) of joining and restarting nodes.
 
     clock_ms: returns the time in Unix milliseconds.
-    on_new_address: called when a registered node has a new address, before that change is committed. A commit needs a leader,
-    and there may be none until the nodes find each other.
+    on_new_address: called when a registered node has a new address, before that change is committed. The call cannot wait for
+    the commit: a commit needs a leader, and there may be no leader until the nodes find each other.
     versions: returns the protocol version of each connected peer.
     secrets: None in a plain cluster.
     """

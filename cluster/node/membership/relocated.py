@@ -17,7 +17,7 @@ PeerAddress = tuple[str, int]
 
 @dataclass(slots=True)
 class _Told:
-    """A node's reported address, and the state of the attempts to connect to it.
+    """The new address (`new`) that a node has reported, and the state of the attempts to connect to that node.
 
     registered: the address in the registry when the node reported `new`.
     dialled: the address that is being tried, either `registered` or `new`.

@@ -38,7 +38,7 @@ _REFUSAL_MEMBERS = frozenset(("ask", "refused"))
 
 
 class Draft(NamedTuple):
-    """The fields of a log command that the leader determines, as opposed to copying them from the client's operation."""
+    """The fields of a log command that the leader determines. The other fields are copied from the client's operation."""
 
     channel: str
     payload: bytes

@@ -49,7 +49,7 @@ class Watchers(Protocol):
 class _Pending:
     """An emitted event that has not been sent to viewers yet.
 
-    rights: the instance's `rights_revision` after the emitting command.
+    rights: the document's `rights_revision` after the command that emitted the event.
     admitted: whether each viewer was allowed to receive the event at that point.
     """
 

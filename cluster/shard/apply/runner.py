@@ -45,7 +45,7 @@ _NO_PROGRAM = Settings()
 
 
 class RunningMarker(Protocol):
-    """A record of the currently running command that survives a process crash.
+    """A record of which command is currently running. The record survives a process crash.
 
     After a restart, it identifies a command that crashed the process.
     """

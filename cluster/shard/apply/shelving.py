@@ -42,7 +42,7 @@ SHELVES: Final = frozenset((_SHELVE, _UNSHELVE))
 class ShelveOrder(Struct, frozen=True, array_like=True):
     """The payload of SHELVE, the command that offloads a document to the archive.
 
-    cluster: the ID of the cluster whose archive has the pack.
+    cluster: the ID of the cluster whose archive has the pack with the document's checkpoint.
     last_row: see `DocumentCheckpoint`.
     """
 
@@ -53,9 +53,9 @@ class ShelveOrder(Struct, frozen=True, array_like=True):
 
 
 class UnshelveOrder(Struct, frozen=True, array_like=True):
-    """The payload of UNSHELVE, the command that reloads a cold document: its checkpoint and its last history row.
+    """The payload of UNSHELVE, the command that reloads a cold document: the document's checkpoint and last history row.
 
-    If the pack has no history row, the payload is the bare checkpoint instead.
+    If the document's pack has no history row for it, the payload is only the encoded checkpoint instead of this structure.
     """
 
     record: bytes

@@ -17,7 +17,7 @@ from cluster.shard.model.metadata_cache import MetadataCache
 class Task(Struct):
     """The inputs and accumulated results of one log entry while it is applied.
 
-    seeds, digests: the random seed and the payload digest for session deduplication, one per command.
+    seeds, digests: for each command, its random seed and the payload digest that session deduplication uses.
     origins: the waiting clients, one per command, or None if no client is waiting.
     isolates: whether any command of the entry is isolated, either by the shard's log or by the system document.
     isolated: the commands that the shard's log isolates, by offset.
@@ -27,10 +27,10 @@ class Task(Struct):
     replies: the responses to the clients, by offset.
     rows: the executed commands, grouped by document and then by epoch.
     due: the documents whose checkpoints must be written.
-    overruled: the documents whose history may have rows from an earlier run of an isolated command, each with the position
-    after which those rows start.
-    refused_here: whether this replica rejected a command that other replicas may run, because its copy of the document is
-    frozen or differs from the majority's.
+    overruled: the documents whose history may still have rows from running a command before that command was isolated. Each has
+    the position after which those rows start.
+    refused_here: whether this replica rejected a command that other replicas may run, because this replica's copy of the
+    document is frozen or differs from the majority's.
     offset: the offset of the command that is running or ran last.
     """
 

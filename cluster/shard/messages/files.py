@@ -13,9 +13,10 @@ class Hold(Struct, frozen=True, array_like=True):
     The promise lasts until the node has applied an entry whose timestamp is later than `until_ms`. By then, the node knows
     whether a document references the file.
 
-    upload: a secret token that the client received, and sends along with the file's name.
+    upload: a secret token that the client received for the upload. The client presents the token whenever it refers to the
+    file.
     who: the principal that uploaded the file.
-    until_ms: shard time, in Unix milliseconds.
+    until_ms: the promise's deadline in the shard's time, in Unix milliseconds.
     """
 
     upload: str
@@ -43,9 +44,9 @@ class HoldQuery(Struct, frozen=True, array_like=True, tag=61):
 
 
 class HoldReply(Struct, frozen=True, array_like=True, tag=62):
-    """A voter's response about an uploaded file, sent after the fsync.
+    """A voter's response about whether it stores an uploaded file. The response is sent only once the file is durable.
 
-    hold: the sender's promise to retain the file, which it stores in full. None if the sender has no such upload.
+    hold: the voter's promise to retain the file, of which it has a complete copy. None if the voter has no such upload.
     """
 
     space: str
@@ -82,7 +83,7 @@ class FilesQuery(Struct, frozen=True, array_like=True, tag=65):
 
 
 class FilesReply(Struct, frozen=True, array_like=True, tag=66):
-    """A node's confirmation that it has all files that a shard's documents reference. It is sent after the fsync."""
+    """A node's confirmation that it has all files that a shard's documents reference. It is sent once the files are durable."""
 
     shard: ShardId
 

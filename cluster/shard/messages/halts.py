@@ -11,7 +11,7 @@ from cluster.shard.model.entries import Abort
 
 
 class Progress(enum.IntEnum):
-    """A replica's status with respect to a command that has halted another replica or parked a document there.
+    """A replica's status with respect to a command that, on another replica, has caused a halt or parked a document.
 
     The numbers are part of the peer protocol.
 
@@ -69,9 +69,10 @@ class AbortQuery(Struct, frozen=True, array_like=True, tag=82):
 class AbortReply(Struct, frozen=True, array_like=True, tag=83):
     """The response to an `AbortQuery`, which reports whether the sender has applied the interrupted command.
 
-    term: the sender's term. A leader counts a promise not to run the command only if it was made in the leader's own term.
-    final_at: the sender's commit index, if it is the leader and has applied the command's entry. No later entry aborts the
-    command.
+    term: the sender's term. A leader counts a promise not to run the command only if the promise was made in the leader's own
+    term.
+    final_at: the sender's commit index, if the sender is the leader and has applied the command's entry. No entry after this
+    index aborts the command.
     """
 
     command: HaltReply

@@ -37,7 +37,7 @@ class Memory(Struct, frozen=True, array_like=True):
     """A target document's deduplication state for one sending document.
 
     item: the ID of the last message that the target has recorded from the sender, or None if there is none.
-    code, answer: the outcome of that message. Without a message, `answer` may explain why the target does not exist.
+    code, answer: the outcome of that message. If `item` is None, `answer` may explain why the target does not exist.
     """
 
     standing: Standing

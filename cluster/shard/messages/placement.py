@@ -16,9 +16,9 @@ class Weight(Struct, frozen=True, array_like=True, gc=False):
     """The size and load of a shard, as measured by its leader. Small values are reported as 0.
 
     end: the end of the shard's hash range at the time of measurement. If the shard has since split, the values are stale.
-    documents, bytes: lower bounds from the last count.
+    documents, bytes: lower bounds on the shard's number of documents and size, from the last scan.
     at: the key hash that splits the bytes in half.
-    load_permille: the thousandths of a CPU core that applying the log has used continuously for
+    load_permille: the CPU load of applying the log, in thousandths of a core. It counts only load that has lasted for
     `PlacementRules.split_load_after_ms`.
     load_at: the key hash that splits the load in half, or 0 if the document `hottest` causes most of the load.
     """
@@ -74,7 +74,8 @@ class OrderedMove(Struct, frozen=True, array_like=True, gc=False, tag=1):
     """The placement controller's order to move a replica. See `cluster.placement.plan.Move`.
 
     leaving, joining: node names. An empty name means no node.
-    index: an order that only removes a replica is valid only for the configuration at this log index. None means any.
+    index: for an order that only removes a replica, the log index of the Raft configuration for which the order is valid. None
+    means any configuration.
     """
 
     shard: ShardId
@@ -94,7 +95,7 @@ class OrderItem(Struct, frozen=True, array_like=True, tag=27):
     """The complete list of replica moves and leadership transfers that the placement controller has assigned to a node.
 
     term: the system shard's term in which they were decided.
-    version: the latest report that the controller accepted. 0 requests a full report.
+    version: the version of the node's latest report that the controller accepted. 0 requests a full report.
     """
 
     term: Term

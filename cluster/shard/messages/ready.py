@@ -105,7 +105,7 @@ class RemovedItem(Struct, frozen=True, array_like=True, tag=15):
 
 
 class InquiryItem(Struct, frozen=True, array_like=True, tag=16):
-    """A query from a replica that is not in the shard map, asking whether it was removed from its shard.
+    """A query in which a replica that the shard map does not list asks whether it was removed from its shard.
 
     If it was, the response is a `RemovedItem`.
     """
@@ -115,7 +115,7 @@ class InquiryItem(Struct, frozen=True, array_like=True, tag=16):
 
 
 class LossItem(Struct, frozen=True, array_like=True, tag=22):
-    """A node's report of the replicas that it has lost. The node repeats the report until they are replaced.
+    """A node's report of the replicas that it has lost. The node repeats the report until the replicas are replaced.
 
     lost: the shard and replica ID of each.
     blank: whether the whole store was lost, so that the node does not know which other replicas it had.
@@ -208,7 +208,7 @@ class ReachRequest(Struct, frozen=True, array_like=True, tag=50):
 class ReachReply(Struct, frozen=True, array_like=True, tag=51):
     """A node's response to a `ReachRequest`, which lists the shard leaders that it can reach.
 
-    led: each queried shard whose leader the sender can reach or is itself, with the leader's term and node.
+    led: each queried shard whose leader is the sender or is reachable from the sender, with the leader's term and node.
     unheard: the number of nodes in the cluster that the sender cannot reach.
     """
 
@@ -242,7 +242,7 @@ class BundleReply(Struct, frozen=True, array_like=True, tag=7):
 
 
 class MetadataRequest(Struct, frozen=True, array_like=True, tag=40):
-    """A request to a peer for its cluster metadata, if that is newer than `version`."""
+    """A request for a peer's copy of the cluster metadata, provided that the copy is newer than `version`."""
 
     version: int
 
@@ -298,8 +298,9 @@ class SnapshotChunk(Struct, frozen=True, array_like=True, tag=19):
 
     through: no checkpoint includes a later entry than this.
     records: pairs of stored name and encoded checkpoint.
-    end: in the last chunk, an encoded `SnapshotEnd`, upon which the receiver switches to the snapshot. Otherwise empty.
-    interval_end: the end of the hash range of the sender's shard. Documents beyond it are omitted. 0 from releases before 0.3.
+    end: in the last chunk, an encoded `SnapshotEnd`, which makes the receiver switch to the snapshot. Empty in other chunks.
+    interval_end: the end of the hash range of the sender's shard. Documents beyond it are omitted. Releases before 0.3 send no
+    value, which reads as 0.
     doubted: whether some checkpoints may have diverged. Releases before 0.3 send this flag only in `SnapshotEnd`.
     """
 
@@ -350,11 +351,11 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
     through: the last name that the sender has read.
     ended: whether no rows follow.
     refused: whether the sender is missing this history too, so that the receiver must ask another replica.
-    last: copied from the request. 0 from release 0.1.0.
-    end: the end of the hash range of the sender's shard. 0 from release 0.1.0.
+    last: copied from the request, or 0 if the sender runs release 0.1.0.
+    end: the end of the hash range of the sender's shard, or 0 if the sender runs release 0.1.0.
     later: whether the sender will have rows to send later. If `refused` is also set, the sender is still receiving or handing
-    over history after a split. Otherwise the chunk is only an interim response while the request waits for the sender's rate
-    limit.
+    over history after a split. If `refused` is not set, the sender's rate limit is delaying the rows, and this chunk is only an
+    interim response.
     """
 
     shard: ShardId
@@ -389,16 +390,16 @@ class ReadyBuilder(Struct):
     batch: the writes, which are applied atomically.
     persisted: the (shard, term, sequence) of each Raft state that becomes durable with the batch.
     raft_now: the messages that may be sent before the fsync, by node.
-    raft_after_sync: the messages that must wait until this batch and all earlier writes that requested a sync are durable, by
-    node.
+    raft_after_sync: by node, the messages that must wait for the fsync. They are sent once this batch is durable, along with
+    all earlier writes that requested a sync.
     bulk: the messages for the bulk connection, by node.
-    replies, deltas: by client stream. A stream's deltas are delivered before its replies, so the delta that includes position p
-    never arrives after the response at p.
+    replies, deltas: by client stream. A stream's deltas are delivered before its replies, so a client never receives the
+    response to a command before the delta that includes the command.
     earlier: deltas that are sent before `deltas`, in this order.
     round_needed: whether to start a heartbeat round immediately, because a read is waiting for it.
-    files_kept: the uploads that are durable on this node once all writes so far are.
+    files_kept: the uploaded files that become durable on this node once all writes so far are durable.
     sync_needed: whether to sync all writes so far, even if this batch is empty or nothing is waiting for it.
-    complete: the number of batch operations to keep if the running replica raises an exception
+    complete: the number of operations in `batch` to keep if the replica that is being processed raises an exception
     (`cluster.core.replicas.failures`).
     """
 

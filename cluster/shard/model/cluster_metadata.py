@@ -31,11 +31,11 @@ class Isolated(Struct, frozen=True, array_like=True):
 
 
 class HeldAlarms(Struct, frozen=True, array_like=True):
-    """The hold that a restored cluster places on overdue alarms, which may already have fired before the restore.
+    """The hold that a restored cluster places on overdue alarms, because they may already have fired in the original cluster.
 
     until_ms: alarms that are due before this Unix time, in milliseconds, are held.
-    per_second: the cluster-wide rate at which the held alarms fire. It is 0 until an operator releases them. While it is 0, no
-    asks are dispatched either.
+    per_second: the cluster-wide rate at which the held alarms fire. The rate is 0 until an operator releases the alarms. Until
+    then, no asks are dispatched either.
     """
 
     until_ms: int = 0

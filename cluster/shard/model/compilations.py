@@ -22,9 +22,9 @@ class Compilations:
     """One node's view of which nodes have compiled which bundles.
 
     own: the bundles that this node has compiled.
-    engines: the engine that runs each of them on this node, unless that is Python.
+    engines: the engine that runs each of those bundles on this node. Bundles that run as Python are not listed.
     wanted: the bundles that a leader on this node is waiting for.
-    revision: incremented by every change that may allow an upgrade.
+    revision: incremented by every change that may allow a document to be upgraded.
     """
 
     __slots__ = ("_heard", "engines", "own", "revision", "wanted")

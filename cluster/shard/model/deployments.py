@@ -21,7 +21,8 @@ PLAN_KEYS_MAX = 256
 class Plan(Struct, frozen=True, array_like=True):
     """A rollout plan, which selects the documents that receive a deployment: by key, by key prefix or by percentage.
 
-    percent: raising it only adds documents, because each key has a fixed bucket from 0 to 99.
+    percent: the percentage of documents to select. Raising it never deselects a document, because each key has a fixed bucket
+    from 0 to 99.
     """
 
     keys: tuple[str, ...] = ()
@@ -52,8 +53,8 @@ class Deployment(Struct, frozen=True, array_like=True):
     """One deployed version of a space's code, with its rollout plan.
 
     withdrawn: whether it was rolled back, so that documents skip it.
-    returns: for a rollback, whether documents that run the withdrawn code are moved back to this deployment. A document that
-    would need an upgrade hook for that waits for a later deployment instead.
+    returns: if this deployment is a rollback, whether documents that already run the rolled-back code are downgraded to it. A
+    document that would need an upgrade hook for the downgrade waits for a later deployment instead.
     """
 
     code_hash: bytes

@@ -29,7 +29,7 @@ _NO_SUMS = [0]
 
 
 class AppliedDigest:
-    """One replica's running hash sums over its applied entries, which the leader compares to detect divergence.
+    """One replica's running hash sums over its applied entries, which the leader compares across replicas to detect divergence.
 
     origin: the sums cover only the entries after this index.
     told: the latest entry whose sum has been sent to the leader.

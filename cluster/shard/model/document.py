@@ -66,9 +66,10 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     shown: the document's exports to aggregates. Omitted if there are none.
     pack: the archive object that holds the rest of a cold document. Set only in the stub that such a document leaves on disk,
     which has no state or sessions.
-    last_row: where the last history row starts, if the pack holds that row too (`cluster.shard.persistence.last_rows`).
-    healed: the first and last epoch of the latest run of epochs that are separated only by heals (`cluster.shard.apply.heals`).
-    Omitted if the document was never healed.
+    last_row: the position at which the document's last history row starts, if the pack holds that row too
+    (`cluster.shard.persistence.last_rows`).
+    healed: the first and last epoch of the latest sequence of epochs in which only a heal separates each epoch from the next
+    (`cluster.shard.apply.heals`). Omitted if the document was never healed.
     aborted_ms: the times of recently aborted commands (`cluster.shard.apply.aborts`). Omitted if there are none.
     """
 
@@ -156,7 +157,7 @@ class Ran(Struct):
     first_index, first_seed: the position and seed of the first command.
     endings: the result codes, responses and writes of the outcomes. Empty until the commands are added to the document's hash
     chain.
-    before, after: prefixes of the hash chain before and after these commands. Empty for as long as `endings` is.
+    before, after: prefixes of the hash chain before and after these commands. Both are empty while `endings` is empty.
     """
 
     epoch: int
@@ -174,8 +175,8 @@ class Ran(Struct):
 class LiveDocument:
     """The in-memory state of one document, which may be active, deleted (a tombstone), not yet created (epoch 0) or cold.
 
-    pack: the archive object that holds a cold document's state and sessions. Only apply and divergence checks see cold
-    documents (see `DocumentCache.find`).
+    pack: the archive object that holds a cold document's state and sessions. Only the code that applies entries or checks for
+    divergence sees cold documents (see `DocumentCache.find`).
     last_row, healed, aborted_ms: see `DocumentCheckpoint`.
     heard: the deduplication table, or None until another document has sent a message.
 
@@ -188,9 +189,9 @@ class LiveDocument:
     weighed_bytes: the size that the cache has accounted for.
     epoch_floor: if the document is created, its epoch must be higher than this.
     shown: the exports to aggregates as of the last checkpoint or evaluation, or None if the document did not exist.
-    rested: whether replaying the truncated history may need the stored checkpoint as its starting state
-    (`cluster.shard.persistence.old_history`).
-    code_revision: the `Compilations.revision` at which the document was found to have the right code.
+    rested: whether the stored checkpoint may be the starting state for replaying the document's truncated history. If so, the
+    checkpoint must be copied into the history before it is replaced (`cluster.shard.persistence.old_history`).
+    code_revision: the `Compilations.revision` at which the document was last found to need no upgrade.
     events: the events that the latest commands emitted and that have not been sent to viewers yet.
     watchers: the document's viewers, while it has any.
     ring: recent changes as (resulting index, changes, bytes), for lagging viewers.

@@ -32,15 +32,15 @@ class Rules(NamedTuple):
     """The feature flags of one log version, which determine how its entries are applied.
 
     keeps_keys: documents track evicted idempotency keys (`cluster.session.forgotten_keys`).
-    limits_answers: the total size of stored responses is limited.
-    many_sessions: documents retain more sessions.
+    limits_answers: the total size of the responses that a document stores for deduplication is limited.
+    many_sessions: documents retain more sessions than under earlier log versions.
     shelves: leaders may offload cold documents.
     erases: leaders may log erasures.
     stays_deleted: a deleted document is not created again automatically on its next use.
     ends_chain: after an erasure or thaw, the document's new hash chain excludes the commands of earlier epochs, even if they
     are in the same entry.
-    marks_spelling: if a command was validated against code other than the code that the document runs, its response is stored
-    without a payload digest.
+    marks_spelling: if a command was validated against a different version of the code than the document runs, the command's
+    response is stored without a payload digest.
     erases_frozen: an erasure runs even on a replica that has frozen the document.
     isolates: leaders may log the isolation or abort of a command.
     heals: leaders may log heals.
@@ -179,11 +179,11 @@ class Entry(Struct, array_like=True, frozen=True):
 
     now_ms: the timestamp, which never decreases within a shard.
     seed: 32 random bytes from the leader's operating system.
-    limits: the limits of the spaces that override them. They are logged so that all replicas run a command under the same
-    limits.
+    limits: the limits of each space that overrides the default limits. They are logged so that all replicas run a command under
+    the same limits.
     traces: the trace context of each traced command, by offset (`cluster.shard.model.traces`). They do not affect outcomes.
     causes: the entries of other shards on which the commands depend (`cluster.shard.model.causes`). None unless a command comes
-    from another document. They do not affect any document's state.
+    from another document. The dependencies do not affect any document's state.
     """
 
     semantics: int
@@ -226,8 +226,8 @@ class Isolation(Struct, array_like=True, frozen=True):
 class IsolatingEntry(Entry, array_like=True, frozen=True):
     """A log entry that isolates commands (`cluster.shard.isolations`).
 
-    A leader appends this entry after the one with the isolated command. It contains no commands of its own. In the archive, the
-    isolated command's entry carries the isolation too.
+    A leader appends this entry later in the log than the entry that contains the isolated command. This entry contains no
+    commands of its own. In the archive, the isolation is also recorded in the entry that contains the isolated command.
     """
 
     isolations: tuple[Isolation, ...] = ()
@@ -283,8 +283,8 @@ class FirstRow(HistoryRow, array_like=True, frozen=True):
     See `cluster.shard.persistence.old_history`.
 
     record: the checkpoint after this row's commands, from which the later rows are replayed. It is None if no earlier rows were
-    deleted, and empty if there are no later rows, because it then equals the document's stored checkpoint.
-    later: the checkpoint after a later row that will eventually become the first. Empty until that row is chosen.
+    deleted. It is empty if there are no later rows, because the document's stored checkpoint then holds the same state.
+    later: the checkpoint after the row that will become the first row at a later truncation. Empty until that row is chosen.
     """
 
     record: bytes | None = None

@@ -49,7 +49,7 @@ def raised(level_ms: float, now_ms: float, by_ms: float) -> float:
 class Account:
     """The exponentially decaying CPU usage of one principal in one space.
 
-    each_ms: the average cost of one of its commands, or 0 before the first.
+    each_ms: the average CPU time of the principal's commands, or 0 before its first command.
     """
 
     __slots__ = ("each_ms", "level_ms")
@@ -67,7 +67,8 @@ class Account:
 class SpaceAccount(Account):
     """The exponentially decaying CPU usage of one space, with the accounts of its principals.
 
-    each_ms: the average cost of a new principal's first command, which is the estimate for the next new principal.
+    each_ms: the average CPU time of each principal's first command. It serves as the estimate for a principal that has not run
+    a command yet.
     """
 
     __slots__ = ("_tidy_at", "principals")
@@ -92,8 +93,8 @@ class FairShareAccounting:
     """A node's accounts of recent CPU usage per space and principal, on which fair scheduling is based.
 
     clock: monotonic milliseconds.
-    began_ms: when apply started on the current entry.
-    ran: the commands that the current entry executed, grouped by document. Set only if this node is its leader.
+    began_ms: when the node started to apply the current entry.
+    ran: the commands that the current entry executed, grouped by document. Set only if this node leads the entry's shard.
     """
 
     __slots__ = ("_dear", "_quick_ms", "_spaces", "_tidy_at", "began_ms", "clock", "ran")

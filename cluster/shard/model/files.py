@@ -49,10 +49,10 @@ class Files:
     Uploads:
 
     holds: this node's promises to retain uploads, by upload.
-    holders: the nodes that have confirmed each upload.
+    holders: for each upload, the nodes that have confirmed that they store it durably.
     unnamed: the bytes that each principal has uploaded and that no document references yet.
-    wanted: the uploads for which a local leader needs to know whether a majority stores them.
-    unknown: the nodes that do not have each wanted upload.
+    wanted: the uploads for which a local leader needs to know whether a majority of its voters stores them.
+    unknown: for each upload in `wanted`, the nodes that do not have it.
 
     Missing files:
 
@@ -61,15 +61,16 @@ class Files:
     gone: the files that no node had when this node asked.
     unread: the shards whose documents must still be scanned for missing files.
     damaged: the files that a reader found to be corrupt, and that have yet to be deleted.
-    size_lost: whether this node deleted a file without knowing its size, which only the documents that reference it record.
+    size_lost: whether this node deleted a file without knowing its size. Only the documents that reference the file record that
+    size.
 
     Garbage collection:
 
     doubtful: the files that may no longer be referenced.
-    judged: the file whose references are being checked. It is cleared as soon as a reference is found.
-    replica_left: whether a replica has left this node, possibly taking the last references to some files with it.
-    left_over: the files that appear unreferenced, but whose deletion was postponed because replicas kept leaving this node.
-    Each has the time at which it first appeared unreferenced.
+    judged: the file whose references are being checked. The field is cleared as soon as a reference is found.
+    replica_left: whether a replica was removed from this node. Its documents may have held the last references to some files.
+    left_over: the files that appear unreferenced, but whose deletion was postponed because replicas kept being removed from
+    this node. Each has the time at which it first appeared unreferenced.
 
     Archive:
 

@@ -22,7 +22,7 @@ class CommandPlace(NamedTuple):
 
 
 class DocumentParked(CodeMissing):
-    """The error for using a parked document. It is transient, like missing code, and clients see it as UNAVAILABLE."""
+    """The error for using a parked document. Like CodeMissing, it is transient, and clients see it as UNAVAILABLE."""
 
     reason = Unavailable.reason
 

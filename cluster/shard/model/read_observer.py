@@ -11,7 +11,7 @@ from cluster.shard.model.document import LiveDocument
 class ReadObserver(Protocol):
     """The receiver of failures that document code raises during a shard's reads.
 
-    It is an object because a bound method would cost each idle shard 64 bytes.
+    It is an object instead of a callback to save memory: a bound method would take 64 bytes in every shard, even an idle one.
     """
 
     def report_read_failures(self, live: LiveDocument, who: Principal | None) -> None:

@@ -71,7 +71,7 @@ class Span(NamedTuple):
 class _Logged(Struct):
     """A traced log entry that is being replicated.
 
-    lacking: the nodes that have not stored it yet.
+    lacking: the nodes that have not stored the entry yet.
     """
 
     index: LogIndex
@@ -111,8 +111,8 @@ class Traces:
     """One node's tracing state, which propagates trace contexts and records spans.
 
     clock: monotonic milliseconds.
-    since_ms: the Unix time in milliseconds at which this process started. Older entries are being replayed, and already have
-    spans.
+    since_ms: the Unix time in milliseconds at which this process started. Older entries get no spans: this process only replays
+    them, and they were traced when they first ran.
     spans: the finished spans, or None if the node exports none. It still propagates contexts in that case.
     """
 

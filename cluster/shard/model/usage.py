@@ -66,11 +66,14 @@ class Balance(Struct, frozen=True, array_like=True):
 class Lease:
     """The share of a space's balance that this process has been granted, and how much of it has been used.
 
+    The space's account, a document that manages the balance, grants steps to each node.
+
     paid, daily, limited: copied from the cluster metadata.
-    used, granted: the totals since the process started.
-    last: the size of the last grant.
-    asked: whether a request for another grant is in flight to the space's account.
-    empty_at: the value of `paid` when the account reported that the balance was exhausted, or -1 if it is not exhausted.
+    used, granted: the steps that this process has used and has been granted since it started.
+    last: the number of steps in the last grant.
+    asked: whether a request to the account for another grant is in flight.
+    empty_at: the value of `paid` when the account reported that the balance was exhausted, or -1 if the balance is not
+    exhausted.
     """
 
     __slots__ = ("asked", "daily", "empty_at", "granted", "last", "limited", "paid", "used")
@@ -137,7 +140,7 @@ class SpaceUse:
 class Usage:
     """One node's metering of steps per space, and its leases on the spaces' balances.
 
-    wanting: the spaces for which another grant should be requested.
+    wanting: the spaces for which this node should request more steps from the balance.
     """
 
     def __init__(self) -> None:

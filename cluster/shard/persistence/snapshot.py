@@ -55,10 +55,10 @@ class Partial(Struct, frozen=True, array_like=True):
 
     point: every checkpoint includes all entries up to this index, and replay starts after it.
     through: no checkpoint includes a later entry than this.
-    after: all checkpoints up to this name have arrived. It is empty before the first.
+    after: all checkpoints up to this name have arrived. It is empty until the first checkpoint arrives.
     interval_end: documents from this key hash onward may be missing, because a sender had split the shard. 0 if no sender has
     reported its hash range.
-    doubted: whether any sender's checkpoints were unverified because of an undecided divergence.
+    doubted: whether any sender's checkpoints may be incorrect, because the sender had a divergence that was not resolved yet.
     """
 
     generation: int
@@ -92,8 +92,8 @@ class StoredShard:
     leaving: the remaining data of documents that a split has moved, if any.
     old_history: maintains the starting checkpoints of truncated histories. None if all histories are complete.
     asked_in_vain: whether repeated requests to the peers for the missing history have failed.
-    inherits_until_ms: after a split, the local replica of the parent shard is assumed to be handing over the missing history
-    until this time on the node's clock.
+    inherits_until_ms: a time on the node's clock. After a split, this replica assumes until then that the local replica of the
+    parent shard is handing over the missing history.
     """
 
     __slots__ = (

@@ -88,9 +88,10 @@ class Refused(NamedTuple):
 
 
 class _Queue:
-    """The base class for a queue of commands whose priority depends on how much CPU time its commands have recently used.
+    """The base class for a command queue. The more CPU time its commands have recently used, the lower the queue's priority.
 
-    level_ms: the usage level of the `Account`, plus the work that was dequeued but is not yet charged.
+    level_ms: the queue's recent CPU usage, in the form in which its `Account` stores it. It includes the estimated cost of
+    commands that were dequeued but are not yet charged to the account.
     """
 
     __slots__ = ("account", "commands", "level_ms")
@@ -107,7 +108,8 @@ Q = TypeVar("Q", bound=_Queue)
 class _Order(Generic[Q]):
     """A priority queue of named command queues, ordered by their recent CPU usage (their level).
 
-    Levels only rise, so only the lowest one needs to be refreshed.
+    A recorded level may be out of date, but levels only rise. To find the lowest queue, it is therefore enough to refresh the
+    queue at the front until its level is current.
     """
 
     __slots__ = ("_heap", "_number", "queues")
@@ -148,7 +150,7 @@ class _Order(Generic[Q]):
 class _Space(_Queue):
     """The queued commands of one space, grouped by principal.
 
-    guess_ms: the assumed cost of a command until one has run.
+    guess_ms: the assumed CPU time of a principal's commands until one of them has run.
     """
 
     __slots__ = ("guess_ms", "principals")

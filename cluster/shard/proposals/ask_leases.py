@@ -44,10 +44,10 @@ class Lease:
 
 @dataclass(slots=True)
 class _Place:
-    """A scan cursor over the asks of one document to one principal.
+    """A cursor for scanning the asks that one document has addressed to one principal.
 
     after: the number of the last scanned ask.
-    free: the IDs of scanned asks that are available again.
+    free: the IDs of already scanned asks that can be leased again.
     """
 
     after: int = 0
@@ -58,8 +58,9 @@ class _Place:
 class _Document:
     """The leases and scan cursors of one document.
 
-    pending: the serial number of the document's `Pending`, which shows whether the cursors are still valid. A reference to the
-    object itself would keep an evicted document in memory.
+    pending: the serial number of the document's `Pending`, the object that holds its open asks. The cursors are valid only
+    while that number is unchanged. The number is stored because a reference to the object would keep an evicted document in
+    memory.
     """
 
     pending: int

@@ -111,10 +111,10 @@ class Made(Struct):
     """The result of one call to the batcher: the new log entries, and the operations that were left out of them.
 
     entries: (payload, origins, commands) for each entry, in arrival order.
-    refused: operations that are invalid according to this replica's state. A newer leader might accept them, so `refusal_of`
-    replies only after leadership is confirmed.
+    refused: operations that are invalid according to this replica's state. If this replica has been deposed, its state may be
+    stale, so `refusal_of` rejects them only after leadership is confirmed.
     shelved: operations that must wait for a cold document to be loaded.
-    left: operations that are deferred to the next call, to keep this one short.
+    left: operations that are deferred to the next call, to limit the duration of this call.
     """
 
     entries: list[tuple[bytes, list[Origin], list[LogCommand]]] = []
@@ -124,7 +124,7 @@ class Made(Struct):
 
 
 class _Checked:
-    """The cached validation result of one message, which makes batches from one client to one document cheap.
+    """The cached validation result of one message, which speeds up a series of messages from one client to one document.
 
     Subsequent messages that differ only in payload and sequence number need only their payload validated.
     """
@@ -175,7 +175,7 @@ class _Checked:
 class BatcherDependencies:
     """The node-wide dependencies of `Batcher`.
 
-    One instance serves all replicas of a node, so an idle shard pays for one reference.
+    All replicas of a node share one instance to save memory: each replica stores one reference instead of one per dependency.
 
     entropy: returns n random bytes from the operating system, or from a seeded stream in simulation.
     on_failure: receives unexpected exceptions from the author's validation code.
@@ -193,7 +193,7 @@ class BatcherDependencies:
 class Batcher:
     """Validates operations and batches them into log entries for one shard's leader.
 
-    It implements `Leader`, the interface that each command kind uses to draft its command.
+    It implements `Leader`, the interface that each command kind uses to build a command from an operation.
 
     commands_max: the maximum number of commands per entry.
     compiled: returns whether a quorum of the shard's voters has compiled the given code.

@@ -30,7 +30,8 @@ WAITING_BYTES_MAX: Final = 16 * 1024 * 1024
 class ColdStorageQueue:
     """A leader's queue of operations that wait for cold documents, and of commands that offload or reload documents.
 
-    It is created when a document is first offloaded or a cold document is first requested, and dropped when leadership ends.
+    It is created when a document is first offloaded or a cold document is first requested, and it is dropped when leadership
+    ends.
 
     commands: the commands to propose next.
     """

@@ -50,12 +50,13 @@ Ask = Callable[[Kind, str, str, str, bytes, Callable[[Reply, float], None]], int
 class _Crowded:
     """The garbage collection state of one document whose deduplication table is nearly full.
 
-    The leader asks the shard of each sending document whether its last message is complete, so that the sender can be evicted.
+    The table has an entry for each sending document. The leader asks each sender's shard whether the delivery of that sender's
+    last message is complete. If it is, the sender can be evicted from the table.
 
     missing: the number of outstanding responses.
     stay: how many of the least recently active senders cannot be evicted yet.
     concluded: the senders that can be evicted.
-    causes: the causal dependencies of their responses.
+    causes: the causal dependencies of the responses about those senders.
     """
 
     missing: int = 0

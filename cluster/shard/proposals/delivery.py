@@ -28,9 +28,10 @@ from cluster.shard.messages.items import Fence, Memory, Standing
 
 
 class Ending(NamedTuple):
-    """The result of delivering an outbox item.
+    """The result of delivering a message from a document's outbox.
 
-    code: the result code of its handler, or `runtime.ABSENT` or `runtime.LOST` if the target does not report having run it.
+    code: the result code of the target's handler. It is `runtime.ABSENT` or `runtime.LOST` if the target does not report having
+    run the handler.
     """
 
     code: int

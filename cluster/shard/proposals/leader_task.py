@@ -23,8 +23,9 @@ from cluster.shard.persistence.cache import DocumentCache
 class LeaderTask:
     """A background task that only a shard's leader runs. It is created when a document first needs it.
 
-    operations, grants: outgoing operations for the leaders of other documents, and flow-control credit for data received from
-    them. The node core sends both and routes the responses back (`cluster.core.clients.document_streams`).
+    operations, grants: outgoing operations for the leaders of other documents, and the flow-control credit to return for data
+    received from those leaders. The node core sends both, and routes the responses back to the task
+    (`cluster.core.clients.document_streams`).
     causes: the causal dependencies of the commands from the last `take` (`cluster.shard.model.causes`).
     """
 

@@ -25,14 +25,15 @@ Place = tuple[int, str, bool]
 
 
 class Cursor(Struct, frozen=True, array_like=True):
-    """A feed consumer's position in the changes of one shard. It stays valid for both halves of a split.
+    """A feed consumer's position in the changes of one shard. After a split, it is valid for both the parent and the child.
 
-    recoveries: the shard's lineage when the cursor was issued (`cluster.raft.lineage`). After a later recovery, new entries
-    reuse the indexes of lost ones.
+    recoveries: the shard's lineage when the cursor was issued (`cluster.raft.lineage`). It is needed because, after a later
+    recovery, new entries reuse the indexes of lost ones.
     index, key: the log entry and document last delivered. An empty key means that nothing of that entry was delivered.
-    since: documents that have not contributed to the aggregate since this entry are omitted.
+    since: a log index. A document that no longer contributes to the aggregate is omitted if its last change is not after this
+    index.
 
-    All fields are zero or empty at the start.
+    All fields are zero or empty at the start of the feed.
     """
 
     recoveries: int = 0

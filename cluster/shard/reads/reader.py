@@ -83,10 +83,11 @@ class Unanswered(Struct):
 
     outdated: waiting for a document upgrade, or for the scan that computes an aggregate.
     shelved: waiting for a cold document to be loaded.
-    missing: waiting for their document to be created, each with the reply to send if it is not.
+    missing: waiting for their document to be created, each with the reply to send if the document is not created.
     begun: waiting for a later turn, because their view is slow to build.
     confirmed: whether leadership was confirmed after the reads arrived, so that a missing document is known not to exist.
-    met_large: whether a read hit a large document or one whose reads run code. The caller should then check the clock.
+    met_large: whether a read hit a large document, or a document whose reads run code. Such reads may be slow, so the caller
+    should then check whether its time slice has expired.
     """
 
     outdated: list[Waiting] = []
@@ -106,7 +107,7 @@ class Unanswered(Struct):
 class ReaderDependencies:
     """The node-wide dependencies of `Reader`.
 
-    One instance serves all replicas of a node, so an idle shard pays for one reference.
+    All replicas of a node share one instance to save memory: each replica stores one reference instead of one per dependency.
 
     connection_grace_ms: see `Connections`.
     clock, watched_totals: see `Totals`.
@@ -490,8 +491,9 @@ class WaitingReads:
 
     Leadership is confirmed for a batch of them at a time. Each batch has a unique number, its `context`.
 
-    A lease confirms leadership in advance. Batches under a lease are kept separately, because their replies are discarded if
-    the lease expires too early. Operations that cannot be undone always wait for a round of heartbeats.
+    A leader lease confirms leadership in advance. Batches that rely on the lease are kept separately, because their replies
+    must be discarded if the lease expires before the replies are computed. Operations that cannot be undone, such as opening a
+    watch, therefore never rely on the lease, and always wait for a round of heartbeats.
     """
 
     __slots__ = (

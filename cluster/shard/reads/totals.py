@@ -101,17 +101,18 @@ class _Count:
 
     deployments: the space's deployment count when the scan began.
     totals: the running total of each aggregate, by name.
-    followed: the change order of each aggregate that has feed consumers, by name.
+    followed: for each aggregate that has feed consumers, by name, the documents in the order of their last change.
     after: the last key scanned, or None once the scan is complete.
-    changed: the documents changed since they were counted, in order, each with the change's log index and its old contribution.
-    wanted: the log index up to which a waiting query needs changes to be processed.
+    changed: the documents that have changed since they were counted, in order. Each has the log index of the change and the
+    document's old contribution.
+    wanted: the log index up to which the changes must be processed before a waiting query can be answered.
     outdated: the documents that need newer code.
     more: whether there are outdated documents that `outdated` does not list.
     unasked: the number of housekeeping rounds since the last query.
     standing: the live queries.
     rests_until_ms: when changed documents may next be processed for live queries.
-    withheld: for each document that does not run the latest code, the aggregates that omit it because they would reveal more
-    than its own code declares.
+    withheld: for each document that does not run the latest code, the aggregates that omit the document. These aggregates would
+    reveal more of the document than its own code declares.
     declared: the aggregates that each code version declares, for the versions seen so far.
     """
 
@@ -171,12 +172,13 @@ class _Count:
 
 
 class Totals:
-    """Maintains one shard's part of each aggregate and serves queries on it.
+    """Maintains one shard's part of each aggregate, and serves queries on those parts.
 
     It is created by the first aggregate query, and dropped when leadership ends.
 
     clock: returns monotonic milliseconds.
-    watched: the `Totals` objects on this node that have live queries. They share one time budget.
+    watched: the `Totals` objects on this node that have live queries. They share one limit on the time spent updating live
+    queries.
     due: live queries that must be evaluated again. The replica collects them after each call.
     """
 

@@ -28,8 +28,8 @@ class WatchGroupLimits:
     """The thresholds for forming watch groups, which are sets of viewers that share each delta, and their flow-control limit.
 
     viewers_min: the number of viewers that must hold the same view before they are grouped.
-    joining_bytes: the flow-control credit that a viewer needs to join a group. A viewer with less is slow and would soon fall
-    behind.
+    joining_bytes: the flow-control credit that a viewer needs to join a group. A viewer with less credit is consuming deltas
+    slowly, and would soon fall behind the group.
     credit_bytes: the maximum amount of data in flight to a group.
     """
 
@@ -47,11 +47,12 @@ class Viewer:
 
     sight, version: the inputs of the viewer's next view, and the version of its arguments.
     held, held_version: the same for the view that the viewer currently has.
-    presence: the presence revision that the viewer has, or -1 if it may not see presence.
-    rights: the instance's `rights_revision` at the last delta, or -1 if a different instance produced that delta.
+    presence: the revision of the presence values that the viewer has, or -1 if the viewer is not allowed to see presence.
+    rights: the document instance's `rights_revision` at the last delta, or -1 if a different instance of the document produced
+    that delta.
     takes_crowds: whether the viewer's node supports watch groups.
-    crowd: the viewer's watch group, if any. While it is in one, `epoch` and `index` are stale, and `credit_bytes` does not
-    reflect the data sent to the group.
+    crowd: the viewer's watch group, if any. While the viewer is in a group, `epoch` and `index` are stale, and `credit_bytes`
+    does not reflect the data sent to the group.
     """
 
     stream: StreamKey
@@ -78,7 +79,8 @@ class WatchGroup(Viewer):
     watch: the ID of the group.
     document: the name of the watched document.
     size: the number of members.
-    sent_bytes: the total flow-control credit that the group's deltas have consumed per member since the group was created.
+    sent_bytes: the flow-control credit that the group's deltas have consumed since the group was created, counted for a single
+    member.
     """
 
     document: tuple[str, str] = ("", "")

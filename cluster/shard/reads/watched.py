@@ -29,13 +29,13 @@ class WatchedDocument:
 
     A visibility class is a set of viewers that are allowed to see the same view.
 
-    projections: the latest view of each class whose patches cannot be derived from the document's changes alone. A view is kept
-    while some viewer has it.
+    projections: the latest view of each visibility class for which patches cannot be derived from the document's changes alone.
+    A view is kept while some viewer has it.
     instance: the in-memory document that determined the viewers' classes. All classes are recomputed if the document is
     recreated or upgraded, because a viewer could otherwise see data that is meant for others.
     before: the instance before the latest upgrade, kept until the viewers have been served.
-    incomplete_at: the last position at which a read was aborted. Viewers of one class may hold different views up to that
-    position, so no patch can start there.
+    incomplete_at: the last position at which computing a view was aborted. Viewers of one class may hold different views at or
+    before that position, so no patch can start from those positions.
     shown: the presence values, or None if the document type has no presence field.
     told: whether the document tracks, or has tracked, connections.
     unheard: the nodes that have viewers of this document and that became unresponsive before the document began to track

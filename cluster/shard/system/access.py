@@ -97,7 +97,7 @@ class Join(Registration, forbid_unknown_fields=True, frozen=True):
 
 
 class AddAuthority(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="add_authority"):
-    """A request to add an authority whose tokens the cluster signs itself."""
+    """A request to add an authority whose tokens are signed by the cluster itself."""
 
     name: Name
     reason: Reason = ""
@@ -187,8 +187,8 @@ class Invite(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", ta
     """A request to create an invitation, which admits one new node to the cluster.
 
     secret: the digest of the invitation that the node must present.
-    expires_ms, cluster_ms: the invitation's expiry time and the current time. Both are in cluster time, which may be far ahead
-    of the timestamps in the system shard's log. Invitations that have expired by `cluster_ms` are removed.
+    expires_ms, cluster_ms: the invitation's expiry time and the current time. Both values are in cluster time, which may be far
+    ahead of the timestamps in the system shard's log. Invitations that have expired by `cluster_ms` are removed.
     """
 
     secret: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
@@ -199,7 +199,7 @@ class Invite(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", ta
 class ReplaceSecrets(Struct, forbid_unknown_fields=True, frozen=True, tag_field="do", tag="replace_secrets"):
     """A request to rotate the cluster secrets to a set that a node has generated.
 
-    number: the generation of the new secrets, which must be the next one.
+    number: the generation of the new secrets, which must directly follow the current generation.
     stolen: whether the old secrets are compromised.
     distrusted: the compromised node, if any. It is part of this request so that no node can have the new secrets without also
     distrusting that node.

@@ -82,7 +82,7 @@ NodeRequest = Register | SetStanding
 class Settings(Struct, forbid_unknown_fields=True, frozen=True):
     """A request to update the placement settings. Fields that are None stay unchanged.
 
-    To end a node's maintenance, name the node again with a time in the past.
+    To end a node's maintenance, send the node's name again with an end time in the past.
     """
 
     frozen: bool | None = None

@@ -81,7 +81,7 @@ class Construct(Struct, forbid_unknown_fields=True):
 
 
 class Isolate(Struct, forbid_unknown_fields=True):
-    """A request to isolate a poison command, which halts or crashes nodes, by its position in a shard's log."""
+    """A request to isolate a poison command, which halts or crashes nodes. It identifies the command by its log location."""
 
     shard: Annotated[int, Meta(ge=0, le=PLACE_MAX)]
     index: Annotated[int, Meta(ge=0, le=PLACE_MAX)]
@@ -111,7 +111,7 @@ class SplitRequest(Struct, forbid_unknown_fields=True):
 
 
 class Divided(Struct, forbid_unknown_fields=True):
-    """A report of a completed shard split, sent by the leader of either half. See `cluster.shardmap.split.apply_split`."""
+    """A report of a completed shard split, sent by the parent's or child's leader. See `cluster.shardmap.split.apply_split`."""
 
     shard: Annotated[int, Meta(ge=1, le=SHARD_ID_MAX)]
     at: Annotated[int, Meta(ge=1, lt=HASH_SPACE)]
@@ -167,7 +167,8 @@ class SystemProgram:
 
     loader: compiles a bundle before it is logged.
     bundles: the store that holds the parts of chunked bundles.
-    is_recovering: returns whether this node has fenced lost nodes whose recovery is not yet recorded.
+    is_recovering: returns whether this node has fenced lost nodes for a quorum recovery that the cluster metadata does not
+    record yet.
     """
 
     def __init__(self, loader: Loader, bundles: Bundles, is_recovering: Callable[[], bool] = lambda: False) -> None:
@@ -317,7 +318,8 @@ def _part_of(request: Part) -> bytes:
 class SystemInstance(Instance):
     """The in-memory instance of the system document, which applies commands to the cluster metadata.
 
-    new_bundles: the code that this node has yet to store, as pairs of a hash and either the bytes or the hashes of the parts.
+    new_bundles: the bundles that this node has yet to store. Each is a pair of the bundle's hash and either its bytes or the
+    hashes of its chunks.
     """
 
     def __init__(self, metadata: ClusterMetadata) -> None:

@@ -52,7 +52,7 @@ class Row(Struct, forbid_unknown_fields=True, frozen=True):
 class Recover(Struct, forbid_unknown_fields=True, frozen=True):
     """A request to record a recovery from quorum loss. See `Recovery` for its fields.
 
-    next_shard, version: see `RecoveryPlan`. They are sent only if all surviving nodes support them.
+    next_shard, version: see `RecoveryPlan`. These two fields are sent only if all surviving nodes support them.
     """
 
     by: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
