@@ -58,6 +58,17 @@ async def ceded_range_lost(stage: Stage) -> None:
     await stage.try_recovery(N2, N3, N4)
 
 
+async def ceded_range_ahead_of_archive(stage: Stage) -> None:
+    """Like `ceded_range_lost`, but the archive ends before the split. The map changes while N1 is reopening the child."""
+    await stage.write()
+    await stage.complete_archive()
+    await stage.ship()
+    stage.stall_uploads(*stage.world.names)
+    await ceded_range_lost(stage)
+    stage.resume_uploads(*stage.world.names)
+    await stage.write()  # before new nodes join, because any change of the metadata would correct the map
+
+
 async def _miss_split(stage: Stage) -> ShardId:
     """Replicate all commands to N1, then partition it and split the shard. Return the child."""
     await stage.elect(FIRST, N3)

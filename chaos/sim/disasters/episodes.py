@@ -475,6 +475,7 @@ _episode(nodes=6, replication_factor=5, archive=PROMPT, quiet=True)(copy_episode
 _episode(nodes=4, quiet=True)(copy_episodes.reserve_set_aside)
 _episode(nodes=4, quiet=True)(copy_episodes.reserve_not_invited)
 _episode(nodes=4, quiet=True)(copy_episodes.ceded_range_lost)
+_episode(nodes=4, archive=PROMPT, quiet=True)(copy_episodes.ceded_range_ahead_of_archive)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.line_without_base_retained)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.repeated_fork_retained)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.lost_before_fork)

@@ -117,7 +117,9 @@ class SplitExecutor:
     def _missing_from(self, known: ShardMap) -> list[Split]:
         """Return the splits that would add this node's shards to a map that neither lists nor plans them."""
         planned = {split.child for split in self._plans}
-        missing = [each.shard for shard, each in self._replicas.items() if known.get(shard) is None and shard not in planned]
+        held = self._held
+        here = (*self._replicas, *held.opening, *held.reopening)  # the list is not recomputed when a replica opens
+        missing = [held.records[shard].shard for shard in here if known.get(shard) is None and shard not in planned]
         return [
             Split(parent.shard, child.start, child.shard)
             for child in missing

@@ -91,6 +91,13 @@ def test_an_episode_expects_only_what_survives_while_random_clients_write(episod
 
 
 @pytest.mark.slow
+def test_a_child_returns_to_a_shard_map_that_lost_it_while_its_replica_was_reopening():
+    """Only some seeds have this timing."""
+    outcome = run(SCRIPTED["ceded-range-ahead-of-archive"].draw(2))
+    assert not outcome.failed, verdict(outcome)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PLANTED)
 def test_the_intended_checker_finds_a_planted_bug(name):
     """The previous test runs the same scenario without the bug."""
