@@ -59,6 +59,10 @@ def _copies(sources: Sources) -> Iterator[_Copy]:
 
 
 def _is_omitted(sources: Sources, copy: _Copy, order: ShardRecovery) -> bool:
+    # A recovered parent is in a later timeline than its child, but has nothing newer of a range that it has yet to cede.
+    is_ceded = any(order.log_start < each.at <= copy.start for each in order.splits)
+    if copy.node is None and is_ceded and copy.line < order.from_line:
+        return True
     if copy.shard != order.shard:
         return order.origin is Origin.NOTHING or (copy.line, copy.start, copy.last) > order.recency
     if (copy.line, copy.last) <= order.kept:

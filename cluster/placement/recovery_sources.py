@@ -215,6 +215,7 @@ class Sources:
         if self.replicas(shard) or self.ceilings is None:
             return None
         usable = [each for each in self.copies_at[start] if each.replica.stopped and not each.replica.is_corrupt]
+        usable = [each for each in usable if not _is_halt_passed(each, usable, found)]
         newer = [each for each in usable if found is None or each.exceeds(found.continuation)]
         if not newer:
             return None
@@ -228,6 +229,8 @@ class Sources:
             log_start=copy.start,
             end=min([replica.end, *[each.at for each in replica.splits if each.at > start]]),
         )
+        if replica.damaged_through and not any(each.at <= start for each in replica.splits):
+            order = _warned_of_corrupt_log(order, copy.node, replica)
         caution = f"the command history is not copied: `moot doc log` will begin after entry {replica.applied}"
         return _warned_of_outvoted(order.warned(caution), replica.outvoted)
 
@@ -238,8 +241,7 @@ class Sources:
         """
         for node, replica in self.replicas(order.shard).items():
             if replica.line == order.extent.line and replica.damaged_through > order.kept[1]:
-                entries = f"{replica.last_index + 1} to {replica.damaged_through}"
-                order = order.warned(f"the log on {node} is corrupt: its entries {entries} are deleted")
+                order = _warned_of_corrupt_log(order, node, replica)
             if not replica.has_more_than(order.extent):
                 continue
             why = _why_unusable(replica)
@@ -403,6 +405,20 @@ def _is_majority(nodes: Iterable[NodeId], replicas: Mapping[NodeId, SurvivingRep
     """Return whether `nodes` form a quorum in the newest configuration that any of the replicas has."""
     newest = _newest_configured(replicas)
     return newest is not None and has_quorum(frozenset(nodes), newest.voters, newest.outgoing)
+
+
+def _warned_of_corrupt_log(order: ShardRecovery, node: NodeId, replica: SurvivingReplica) -> ShardRecovery:
+    entries = f"{replica.last_index + 1} to {replica.damaged_through}"
+    return order.warned(f"the log on {node} is corrupt: its entries {entries} are deleted")
+
+
+def _is_halt_passed(copy: StoredCopy, reserves: Iterable[StoredCopy], found: ShardRecovery | None) -> bool:
+    """Return whether a reserve has halted at a command that a healthy replica of the same log has, as in `_best_survivor`."""
+    line, halted_at = copy.replica.line, copy.replica.halted_at
+    ends = [(each.replica.line, each.start, each.replica.last_index) for each in reserves if not each.replica.unwell]
+    if found is not None and found.origin is Origin.PARENT and not found.halted_at:
+        ends.append((found.from_line, found.log_start, found.last_index))
+    return bool(halted_at) and any(end[:2] == (line, copy.start) and end[2] >= halted_at for end in ends)
 
 
 def _warned_of_outvoted(order: ShardRecovery, doubts: Iterable[DocumentEntry]) -> ShardRecovery:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 from random import Random
+from typing import Any
+
+import pytest
 
 from cluster.errors import NothingSurvives
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery import plan_recovery
-from cluster.placement.recovery_plan import Origin, RecoveryPlan
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, ShardStart, Survey, SurvivingReplica
+from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, LoggedSplit, ShardStart, Survey, SurvivingReplica
 from cluster.shardmap.hashing import HASH_SPACE
 from tests.seeds import first_seed
 
@@ -130,3 +133,56 @@ def test_a_refusal_names_a_node_whose_loss_permits_a_plan() -> None:
             given_up.add(node)
         refusals += len(given_up)
     assert refusals
+
+
+PARENT, CHILD, MIDDLE = ShardId(1), ShardId(2), HASH_SPACE // 2
+ONE_SPLIT: list[Layout] = [{PARENT: (0, HASH_SPACE)}, {PARENT: (0, MIDDLE), CHILD: (MIDDLE, HASH_SPACE)}]
+
+
+def unsplit(node: str, last_index: int, **fields: Any) -> Survey:
+    """A node that knows of the split, and has a replica of the parent that has not applied it."""
+    found = survey(NodeId(node), ONE_SPLIT, 0, 1, [PARENT], (NodeId(node), *LOST[:2]))
+    system, parent = found.replicas
+    return replace(found, replicas=(system, replace(parent, last_index=LogIndex(last_index), **fields)))
+
+
+def reserve(node: str, last_index: int, **fields: Any) -> Survey:
+    return unsplit(node, last_index, detached=True, stopped=True, **fields)
+
+
+def lost_child(surveys: list[Survey], archived: Sequence[ArchivedHistory] = ()) -> ShardRecovery:
+    return next(each for each in plan_recovery(surveys, frozenset(LOST), archived=archived).shards if each.shard == CHILD)
+
+
+def live_parent() -> list[Survey]:
+    """The nodes on which the parent has regained its quorum, in a later timeline than that of the reserves."""
+    found = [survey(node, ONE_SPLIT, 1, 1, [PARENT], (*CURRENT, LOST[0])) for node in CURRENT]
+    return [replace(each, replicas=(each.replicas[0], replace(each.replicas[1], line=1))) for each in found]
+
+
+@pytest.mark.parametrize(("healthy_to", "halted_to", "source"), [(9, 9, "a"), (5, 9, "a"), (4, 9, "b")])
+def test_a_halted_reserve_yields_to_a_healthy_one_that_has_the_command(healthy_to: int, halted_to: int, source: str) -> None:
+    halted = reserve("b", halted_to, unwell="it has halted at entry 5", halted_at=5)
+    child = lost_child([*live_parent(), reserve("a", healthy_to), halted])
+    assert (child.origin, child.source) == (Origin.RESERVE, source)
+    assert child.forfeited == (("b",) if healthy_to == 5 else ())
+
+
+def test_a_halted_reserve_yields_to_a_survivor_of_the_parent_that_has_the_command() -> None:
+    child = lost_child([unsplit("a", 5), reserve("b", 9, unwell="it has halted at entry 5", halted_at=5)])
+    assert (child.origin, child.source, child.forfeited) == (Origin.PARENT, "a", ("b",))
+
+
+@pytest.mark.parametrize("splits", [(), (LoggedSplit(MIDDLE, LogIndex(4)),)])
+def test_a_plan_names_the_entries_of_the_child_that_a_corrupt_reserve_loses(splits: tuple[LoggedSplit, ...]) -> None:
+    child = lost_child([*live_parent(), reserve("a", 5, damaged_through=9, splits=splits)])
+    assert ("the log on a is corrupt: its entries 6 to 9 are deleted" in child.caution) == (not splits)
+
+
+@pytest.mark.parametrize("splits", [(), (LoggedSplit(MIDDLE, LogIndex(7)),)])
+def test_a_plan_names_the_archive_of_a_child_that_a_recovered_parent_has_yet_to_cede(splits: tuple[LoggedSplit, ...]) -> None:
+    """Without a pending split, the earlier recovery has abandoned the child, and the parent has served its range since."""
+    archived = ArchivedHistory(CHILD, MIDDLE, HASH_SPACE, 0, LogIndex(1 << 62), Term(1), LogIndex(50), 0, True)
+    child = lost_child([unsplit("a", 7, line=1, recovered=6, splits=splits)], [archived])
+    assert child.origin is Origin.PARENT
+    assert ("the archive has entries up to 50" in child.caution) == bool(splits)
