@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class Access(Checker):
-    """A checker that token revocations and issuer keys reach every node.
+    """A checker that verifies that token revocations and issuer keys reach every node.
 
     The simulated operator notifies this checker of each revocation or key change that the cluster has acknowledged.
     """

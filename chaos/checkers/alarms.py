@@ -37,9 +37,9 @@ LATE_MS = 1_500.0
 
 
 class Alarms(WorkloadChecker):
-    """A checker that each alarm fires once and never early, and that each ask is closed exactly once.
+    """A checker that verifies that each alarm fires once and never early, and that each ask ends exactly once.
 
-    It also acts as the worker that answers the asks.
+    An ask is a document's request to an external worker. The checker also acts as the workers that answer the asks.
     """
 
     def __init__(self, world: World) -> None:

@@ -54,7 +54,7 @@ def cost_of(channel: str) -> int:
 
 
 class Balances(WorkloadChecker):
-    """A checker that nodes charge each command to its space's balance exactly once.
+    """A checker that verifies that nodes charge each command to its space's balance exactly once.
 
     It also checks that the retry of a command that is already in the log is never rejected because the balance is exhausted.
     """

@@ -22,7 +22,8 @@ Where = tuple[int, int, int]
 
 
 class Commands(Checker):
-    """A checker that replicas run identical commands, and that each session's commands run exactly once and in order.
+    """A checker that verifies that replicas run identical commands, and that each session's commands run exactly once and in
+    order.
 
     ran_at: the log location at which each command with a session or idempotency key ran.
     """

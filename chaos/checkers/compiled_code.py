@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class CompiledCode(WorkloadChecker):
-    """A checker that a majority of voters has compiled new code before a document uses it.
+    """A checker that verifies that a majority of voters has compiled new code before a document uses it.
 
     bundle: the bundle to track, whose code runs in a WebAssembly engine.
     """

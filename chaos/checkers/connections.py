@@ -28,7 +28,7 @@ def may_end_so(name: Name, failure: Failure, *, own: bool) -> bool:
 
 
 class Connections(WorkloadChecker):
-    """A checker that a document is notified exactly once of each viewer's connect and disconnect."""
+    """A checker that verifies that a document is notified exactly once of each viewer's connect and disconnect."""
 
     def ended(self, client: str, watch: int, failure: Failure) -> None:
         if failure.reason in REFUSALS:

@@ -9,7 +9,7 @@ from cluster.placement.tolerance import Tolerance
 
 
 class Copies(Checker):
-    """A checker that no node reports more replicas to operators than exist.
+    """A checker that verifies that no node reports more replicas to operators than exist.
 
     It runs at the end of a simulation. All replicas have caught up by then, so the checker counts each running replica as a
     full copy of its shard.

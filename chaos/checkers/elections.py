@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Elections(Checker):
-    """A checker that a quiescent Raft group does not count toward its node's limit on concurrent elections."""
+    """A checker that verifies that a quiescent Raft group does not count toward its node's limit on concurrent elections."""
 
     def turned(self, node: SimulatedNode) -> None:
         schedule = node.core._schedule

@@ -35,7 +35,7 @@ _WHOLE = keys.file_whole("")
 
 
 class Files(Checker):
-    """A checker that large files are durable while they are referenced, and are deleted afterwards."""
+    """A checker that verifies that large files are durable while they are referenced, and are deleted afterwards."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -59,7 +59,8 @@ BUNDLE = from_path(Path(clock.__file__).with_name("errand.py")).encode()
 
 
 class Flows(WorkloadChecker):
-    """A checker that every flow finishes, and that its segments (the code between two awaits) run once each and in order.
+    """A checker that verifies that every flow finishes, and that its segments (the code between two awaits) run once each and
+    in order.
 
     It also acts as the worker that answers the flows' asks.
     """

@@ -22,7 +22,9 @@ WRITES = COMMAND_KINDS | {Kind.UPLOAD, Kind.ADD}
 
 
 class FullDisks(Checker):
-    """A checker that writes do not succeed while all disks are full, and that reads are never rejected for lack of space."""
+    """A checker that verifies that writes do not succeed while all disks are full, and that reads are never rejected for lack
+    of space.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -20,7 +20,7 @@ LOOK_MS: Final = 25.0
 
 
 class Hanging(Checker):
-    """A checker that a waiting client fails over from an unresponsive gateway in time."""
+    """A checker that verifies that a waiting client fails over from an unresponsive gateway in time."""
 
     def froze(self, node: SimulatedNode) -> None:
         """Start monitoring the clients of a process that was just paused."""

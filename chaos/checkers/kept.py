@@ -42,7 +42,7 @@ _ENDS = (CommandKind.ERASE, CommandKind.THAW)
 
 
 class Kept(Checker):
-    """A checker that document history and code survive replica moves, shard splits and node removals."""
+    """A checker that verifies that document history and code survive replica moves, shard splits and node removals."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

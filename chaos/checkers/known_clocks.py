@@ -25,7 +25,7 @@ OTHER_FAULTS_MS: Final = 600_000.0
 
 
 class KnownClocks(WorkloadChecker):
-    """A checker that nodes measure their peers' clock offsets.
+    """A checker that verifies that nodes measure their peers' clock offsets.
 
     It also checks that a single wrong clock does not advance the time that documents see.
     """

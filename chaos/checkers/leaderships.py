@@ -16,7 +16,9 @@ from cluster.placement.view import ClusterView
 
 
 class Leaderships(Checker):
-    """A checker that the placement controller does not rebalance leadership onto a node whose clock is known to be wrong."""
+    """A checker that verifies that the placement controller does not rebalance leadership onto a node whose clock is known to
+    be wrong.
+    """
 
     def planned(self, plan: Plan, view: ClusterView) -> None:
         """Check a controller's plan against the cluster view on which it is based."""

@@ -57,7 +57,7 @@ class _Latest(NamedTuple):
 
 
 class Links(WorkloadChecker):
-    """A checker that linked values match the exports of their source documents, and converge after faults.
+    """A checker that verifies that linked values match the exports of their source documents, and converge after faults.
 
     It also checks that updates back off when the links form a cycle.
     """

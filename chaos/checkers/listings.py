@@ -40,7 +40,7 @@ decode_page = msgspec.json.Decoder(Page).decode
 
 
 class Listings:
-    """A checker that a listing contains every existing document once, in order and at an up-to-date position."""
+    """A checker that verifies that a listing contains every existing document once, in order and at an up-to-date position."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -51,7 +51,9 @@ class LivePage:
 
 
 class LivePages(WorkloadChecker):
-    """A checker that watched aggregates and index pages are complete, never regress, and converge to the documents' state."""
+    """A checker that verifies that watched aggregates and index pages are complete, never regress, and converge to the
+    documents' state.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

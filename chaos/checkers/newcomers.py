@@ -12,7 +12,7 @@ from cluster.session.identity import AHEAD_MS_MAX
 
 
 class Newcomers(Checker):
-    """A checker that no document would reject the first message of a new session.
+    """A checker that verifies that no document would reject the first message of a new session.
 
     A document would reject that message if it mistook the new session for an old session that was evicted from the document's
     session table.

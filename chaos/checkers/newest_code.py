@@ -40,7 +40,7 @@ class _Deployed(NamedTuple):
 
 
 class NewestCode(WorkloadChecker):
-    """A checker that reads and watches that begin after a deployment use the new code.
+    """A checker that verifies that reads and watches that begin after a deployment use the new code.
 
     bundles: all versions of the code, oldest first.
     """

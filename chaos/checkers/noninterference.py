@@ -45,7 +45,7 @@ class Transcript:
 
 
 class Noninterference:
-    """A checker that a viewer cannot distinguish runs that differ only in values that are hidden from the viewer.
+    """A checker that verifies that a viewer cannot distinguish runs that differ only in values that are hidden from the viewer.
 
     A scenario runs several times. In each later run, the viewer must receive the same bytes at the same times as in the first.
     """

@@ -37,7 +37,9 @@ BEGINNINGS = (CommandKind.CREATE, CommandKind.FORK, CommandKind.ERASE)
 
 
 class OldHistory(Checker):
-    """A checker that a truncated document history is contiguous, starts at a valid checkpoint, and was not truncated early."""
+    """A checker that verifies that a truncated document history is contiguous, starts at a valid checkpoint, and was not
+    truncated early.
+    """
 
     def finished(self) -> None:
         archive = self.world.scenario.archive

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Orphans(Checker):
-    """A checker that replicas do not leak watches or streams that their gateways have closed."""
+    """A checker that verifies that replicas do not leak watches or streams that their gateways have closed."""
 
     def behind(self) -> list[str]:
         replicas = [replica for node in self.world.running() for replica in node.core.replicas.values()]

@@ -24,7 +24,7 @@ CREDIT_BYTES_MIN: Final = 64 * 1024
 
 
 class OwnWrites(Checker):
-    """A checker that a client's watch reflects its own write no later than the write's acknowledgement."""
+    """A checker that verifies that a client's watch reflects its own write no later than the write's acknowledgement."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -25,7 +25,9 @@ Cursor = tuple[str, int]
 
 
 class Presence(WorkloadChecker):
-    """A checker that viewers see the correct presence cursors, and that events reach only their recipients, at most once."""
+    """A checker that verifies that viewers see the correct presence cursors, and that events reach only their recipients, at
+    most once.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -37,7 +37,7 @@ RECORD_EVERY = 8
 
 
 class Replicas(Checker):
-    """A checker that all replicas of a document have the same hash chain and checkpoint at the same position.
+    """A checker that verifies that all replicas of a document have the same hash chain and checkpoint at the same position.
 
     newest: the highest position of each document that any replica has reached.
     """

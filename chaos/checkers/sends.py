@@ -34,7 +34,9 @@ COINS = 1_000
 
 
 class Sends(WorkloadChecker):
-    """A checker that messages between documents run at most once, report their true outcome, and are never lost."""
+    """A checker that verifies that messages between documents run at most once, report their true outcome, and are
+    never lost.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

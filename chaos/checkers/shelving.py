@@ -26,7 +26,7 @@ _PREFIX_BYTES = len(keys.records_prefix(ShardId(0), 0))
 
 
 class Shelving(Checker):
-    """A checker that the checkpoint of every cold document is in the archive.
+    """A checker that verifies that the checkpoint of every cold document is in the archive.
 
     A node keeps only a stub of a cold document. The stub must refer to an archived pack that contains the document's
     checkpoint.

@@ -25,7 +25,9 @@ TALLY = "views"
 
 
 class Tallies(WorkloadChecker):
-    """A checker that a tally counts each acknowledged increment exactly once, and each unacknowledged one at most once."""
+    """A checker that verifies that a tally counts each acknowledged increment exactly once, and each unacknowledged one at most
+    once.
+    """
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

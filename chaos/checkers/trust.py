@@ -8,7 +8,7 @@ from cluster.ids import NodeId
 
 
 class Trust(Checker):
-    """A checker that rotated cluster secrets reach every member, but never a node whose machine was stolen.
+    """A checker that verifies that rotated cluster secrets reach every member, but never a node whose machine was stolen.
 
     It applies to the `stolen-node` scenario.
     """

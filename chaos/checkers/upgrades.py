@@ -31,7 +31,7 @@ Life = tuple[Name, int]
 
 
 class Upgrades(WorkloadChecker):
-    """A checker that each document is upgraded through consecutive code versions, and to each version only once.
+    """A checker that verifies that each document is upgraded through consecutive code versions, and to each version only once.
 
     The checker also deploys those versions.
 

@@ -28,8 +28,9 @@ _WHO = str(Principal("tardy", "sim"))
 
 
 class LateRepeats(Observer):
-    """A simulated client that retries calls after the document has evicted their idempotency keys, in the seeds that
-    enable it.
+    """A simulated client that retries calls after the document has evicted their idempotency keys.
+
+    It runs only in a random share of the simulations whose documents retain few keys.
     """
 
     def __init__(self, world: World) -> None:

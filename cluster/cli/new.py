@@ -57,7 +57,9 @@ def new(
     """
     _check(name, template)
     if lang in GUESTS and name == "moot":
-        raise _refused("moot is the name of the guest library", "choose another name")
+        raise _refused(
+            "a WebAssembly project cannot be named moot, because it uses a library of that name", "choose another name"
+        )
     if lang is not Language.PYTHON and template is not Template.COUNTER:
         raise _refused(f"the template {template} is not available in {lang}", "omit --template or --lang")
     folder = Path(name)

@@ -25,8 +25,8 @@ class Change:
     position: the document's new position.
     view: the viewer's current view. Treat it as immutable, because successive views share structure.
     patch: the JSON Patch operations since the previous change; None if the view was replaced, in which case `reset` is true.
-    arguments: identifies the view arguments with which this view was computed. It is the number that `Watch.show` returned for
-    them, or 0 for the arguments with which the watch was opened.
+    arguments: a number that tells which view arguments produced `view`. It is 0 for the watch's initial arguments. Each call
+    to `Watch.show` sets new arguments and returns their number.
     events: the events emitted for this viewer since the previous change, in order. Each is delivered at most once.
     """
 

@@ -37,7 +37,7 @@ class RefusingServer(Http2Server):
     """A server that fails every gRPC call and HTTP request with a fixed error, except for the liveness check.
 
     error: the error for gRPC calls.
-    what: the description of such a call in the log.
+    what: the phrase that describes a rejected gRPC call in the node's log, such as "a call without TLS".
     answer: the response to HTTP requests.
     """
 

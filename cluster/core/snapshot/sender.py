@@ -117,7 +117,8 @@ class SnapshotSender:
 
     patience_ms: about one election timeout. A transfer is abandoned if the receiver requests nothing for SILENT_PATIENCES *
     `patience_ms`.
-    responds: returns whether a node both sends its own heartbeats and replies to this node's.
+    responds: returns whether a given peer is reachable in both directions: the peer's heartbeats arrive, and it acknowledges
+    this node's heartbeats. A transfer starts only if the receiver is reachable.
     """
 
     def __init__(self, bucket: TokenBucket, patience_ms: float, chunk_bytes: int, responds: Callable[[NodeId], bool]) -> None:

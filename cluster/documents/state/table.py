@@ -476,7 +476,9 @@ class Table(Keyed, Generic[R]):
 
     def _clone(self, depth: int = 0) -> Node:
         if METER.semantics >= 3:
-            raise TypeError("a Table cannot be copied, so a record that has one cannot be a default or a result: use a list")
+            raise TypeError(
+                "defaults and results are copied, but a Table cannot be copied: replace the record's Table with a list"
+            )
         return super()._clone(depth)
 
     def _moot_parts(self) -> Collection[tuple[Any, Node]]:

@@ -29,7 +29,8 @@ def check_items(name: str, items: Iterable[StateType], *, sent: bool = False) ->
     for item in items:
         if not (item.leaf or (sent and item.flat)):
             raise TypeError(
-                f"{name}: {item.name} is mutable: use tuple[T, ...] instead of a list, or replace the tuple with a Record"
+                f"{name}: a tuple's items must be immutable, but {item.name} is mutable: "
+                "use tuple[T, ...] instead of a list, or a Record instead of the outer tuple"
             )
 
 

@@ -189,7 +189,7 @@ def _write_base(context: AdminContext, order: ShardRecovery, continuation: Conti
 async def append_archived(context: AdminContext, request: Row) -> Row:
     """AdminService.AppendArchived: append archived entries that only the lost nodes had."""
     if not request["payloads"]:
-        raise InvalidRequest("the request must include at least one entry")
+        raise InvalidRequest("payloads is empty: include at least one archived log entry to append")
     run = Run(LogIndex(request["first_index"]), Term(request["term"]), list(request["payloads"]))
     shard, recovered = ShardId(request["shard_id"]), LogIndex(request["recovered"])
     vacated, line = tuple(request.get("vacated", ())), request.get("line", 0)  # older gateways do not forward these fields
