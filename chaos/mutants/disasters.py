@@ -253,6 +253,11 @@ def archive_preferred_to_reserve(patch: Patch) -> None:
     patch.set(StoredCopy, "exceeds", lambda *arguments: False)
 
 
+@mutant("a recovery ignores command history when it compares copies", _in("source-without-history"), checker="losses")
+def history_of_older_copy_ignored(patch: Patch) -> None:
+    patch.set(StoredCopy, "has_history_for", lambda *arguments: False)
+
+
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")
 def ceded_range_erased(patch: Patch) -> None:
     patch.set(Reserves, "preserve", lambda *arguments: None)

@@ -19,7 +19,7 @@ import random
 from collections.abc import Callable, Iterator
 
 from chaos.checkers.violation import Violation
-from cluster.errors import StorageError
+from cluster.errors import StorageDamaged, StorageError
 from cluster.storage import wal_recovery
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
@@ -33,15 +33,17 @@ class Disk(MemoryEngine):
     seen: called with each batch before it is written.
     rotten: the original value of each corrupted key.
     torn: why the disk cannot be opened; empty if it can.
+    unreadable: a key in a corrupt block, at which every scan fails.
     """
 
-    __slots__ = ("_durable_before", "_log_damaged", "_reads_fail", "rotten", "seen", "torn")
+    __slots__ = ("_durable_before", "_log_damaged", "_reads_fail", "rotten", "seen", "torn", "unreadable")
 
     def __init__(self, seen: WriteSeen) -> None:
         super().__init__()
         self.seen = seen
         self.rotten: dict[tuple[Family, bytes], bytes] = {}
         self.torn = ""
+        self.unreadable: tuple[Family, bytes] | None = None
         self._reads_fail: frozenset[Family] = frozenset()
         self._durable_before: list[int] = []
         """For each unsynced batch: the number of the last one that was durable when it was written."""
@@ -55,7 +57,14 @@ class Disk(MemoryEngine):
         self, family: Family, start: bytes, end: bytes, *, limit: int | None = None, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         self._check_read(family)
-        return super().scan(family, start, end, limit=limit, reverse=reverse)
+        pairs = super().scan(family, start, end, limit=limit, reverse=reverse)
+        return pairs if self.unreadable is None else self._until_unreadable(family, pairs)
+
+    def _until_unreadable(self, family: Family, pairs: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+        for pair in pairs:
+            if (family, pair[0]) == self.unreadable:
+                raise StorageDamaged("a block is corrupt (asked for by the simulation)")
+            yield pair
 
     def write(self, batch: Batch) -> None:
         self._check()

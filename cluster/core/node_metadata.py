@@ -177,7 +177,10 @@ def agreed(engine: Engine) -> list[Continuation]:
 
 
 def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
-    _put(batch, _AGREED, msgspec.msgpack.encode([Agreed(*astuple(each)) for each in continuations]))
+    rows = [
+        Agreed(each.shard, each.start, each.end, each.log_start, astuple(each.extent), each.forfeited) for each in continuations
+    ]
+    _put(batch, _AGREED, msgspec.msgpack.encode(rows))
 
 
 def cluster_ahead(engine: Engine) -> int:

@@ -15,6 +15,7 @@ from cluster.placement.surveys import (
     Continuation,
     DocumentEntry,
     Extent,
+    HistoryGap,
     LoggedSplit,
     ShardStart,
     Survey,
@@ -55,7 +56,13 @@ def survey_of(answer: Any) -> Survey:
 def _continuation(each: Any) -> Continuation:
     extent = Extent(each.line, Term(each.last_term), LogIndex(each.last_index))
     forfeited = tuple(map(NodeId, each.forfeited))
-    return Continuation(ShardId(each.shard_id), each.hash_begin, each.hash_end, each.log_begin, extent, forfeited)
+    return Continuation(
+        ShardId(each.shard_id), each.hash_begin, each.hash_end, each.log_begin, extent, forfeited, _history_gap(each)
+    )
+
+
+def _history_gap(each: Any) -> HistoryGap:
+    return LogIndex(each.history_gap_after), LogIndex(each.history_gap_last)
 
 
 def _names(nodes: Iterable[str]) -> frozenset[NodeId]:
@@ -88,7 +95,8 @@ def _replica(each: Any) -> SurvivingReplica:
         LogIndex(each.damaged_through),
         each.loaded,
         each.stopped,
-        each.lacks_history,
+        _history_gap(each),
+        each.reserve,
     )
 
 
@@ -135,6 +143,8 @@ def continuation_fields(order: ShardRecovery) -> Fields:
         "last_term": order.extent.term,
         "last_index": order.extent.index,
         "forfeited": order.forfeited,
+        "history_gap_after": order.history_gap[0],
+        "history_gap_last": order.history_gap[1],
     }
 
 

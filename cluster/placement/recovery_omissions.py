@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.placement.recovery_plan import Origin, ShardRecovery
-from cluster.placement.recovery_sources import Sources, forfeiting
+from cluster.placement.recovery_sources import Sources, forfeiting, forfeiting_history
 from cluster.placement.surveys import Continuations
 
 
@@ -38,7 +38,10 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
     continuations = Continuations([each.continuation for each in orders])
     for stored in sources.copies:
         for each in continuations.losing(stored):
-            by_id[each.shard] = forfeiting(by_id[each.shard], stored.node, stored.replica)
+            if stored.exceeds(each):
+                by_id[each.shard] = forfeiting(by_id[each.shard], stored.node, stored.replica)
+            else:
+                by_id[each.shard] = forfeiting_history(by_id[each.shard], stored.node)
     seen = set()
     for copy in sorted(_copies(sources), key=lambda each: (each.line, each.last), reverse=True):
         order = by_id.get(copy.shard)

@@ -9,11 +9,13 @@ from enum import StrEnum
 from cluster.errors import NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.surveys import (
+    NO_GAP,
     NOWHERE,
     UNKNOWN_TERM,
     ArchivedHistory,
     Continuation,
     Extent,
+    HistoryGap,
     LoggedSplit,
     Recency,
     ShardStart,
@@ -77,7 +79,7 @@ class ShardRecovery:
     ancestor, from which the recovered shard was split off.
     splits: the splits that the source has yet to apply.
     has_replica: whether any survivor has documents in this range.
-    halted_at, saved: see `SurvivingReplica`.
+    halted_at, saved, history_gap: see `SurvivingReplica`.
     """
 
     shard: ShardId
@@ -106,6 +108,7 @@ class ShardRecovery:
     saved: LogIndex = NOWHERE
     forfeited: tuple[NodeId, ...] = ()
     reserve_of: ShardId | None = None
+    history_gap: HistoryGap = NO_GAP
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
@@ -150,7 +153,7 @@ class ShardRecovery:
     @property
     def continuation(self) -> Continuation:
         """The summary against which stored copies are checked."""
-        return Continuation(self.shard, self.start, self.end, self.log_start, self.extent, self.forfeited)
+        return Continuation(self.shard, self.start, self.end, self.log_start, self.extent, self.forfeited, self.history_gap)
 
     def keeps_less_than(self, other: ShardRecovery) -> bool:
         """Return whether another source for the same hashes may have an entry that this one does not."""

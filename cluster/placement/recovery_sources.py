@@ -12,6 +12,7 @@ from cluster.errors import LossIncomplete, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.placement.surveys import (
+    NO_GAP,
     ArchivedHistory,
     Ceilings,
     DocumentEntry,
@@ -90,7 +91,8 @@ class Sources:
         self.reported = {each.shard for each in by_age[-1].starts if each.reported}
         for survey in sorted(survivors, key=lambda survey: survey.node):
             for replica in survey.replicas:
-                self._replicas.setdefault(replica.shard, {})[survey.node] = replica
+                if not (replica.reserve and replica.is_corrupt):  # it is only in `copies`, so a plan can give it up
+                    self._replicas.setdefault(replica.shard, {})[survey.node] = replica
         self.copies = [
             StoredCopy(survey.node, self.starts.get(each.shard, 0), each)
             for survey in survivors
@@ -350,6 +352,7 @@ class Sources:
             halted_at=best.halted_at,
             splits=best.splits,
             saved=best.saved,
+            history_gap=NO_GAP if best.loaded else best.history_gap,  # the plan that loaded it has warned of that gap
             has_replica=self._survives(shard),
         )
         if best.detached and skips_terms(best.last_term, best.term):
@@ -382,8 +385,18 @@ class Sources:
 def forfeiting(order: ShardRecovery, node: NodeId, replica: SurvivingReplica) -> ShardRecovery:
     """Return `order` with a warning that it gives up a copy that has more than its source."""
     entries = "entries" if replica.shard == order.shard else f"entries of shard {replica.shard}"
+    return _giving_up(order, node, f"{entries} up to {replica.extent.index}, but {_why_unusable(replica)}")
+
+
+def forfeiting_history(order: ShardRecovery, node: NodeId) -> ShardRecovery:
+    """Return `order` with a warning that it gives up a copy with command history that its source is missing."""
+    after, last = order.history_gap
+    return _giving_up(order, node, f"command history that the source on {order.source} lacks (entries {after + 1} to {last})")
+
+
+def _giving_up(order: ShardRecovery, node: NodeId, what: str) -> ShardRecovery:
     advice = f"to keep it, first stop {node}, copy its data directory, and start it again"
-    caution = f"{node} has {entries} up to {replica.extent.index}, but {_why_unusable(replica)}: its copy is deleted ({advice})"
+    caution = f"{node} has {what}: its copy is deleted ({advice})"
     return replace(order.warned(caution), forfeited=tuple(sorted({*order.forfeited, node})))
 
 

@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 
 NOWHERE = LogIndex(0)
 """The placeholder for a nonexistent entry, such as the last recovery of a shard that was never recovered."""
@@ -14,6 +14,9 @@ UNKNOWN_TERM = Term(1 << 62)
 """The placeholder for an archived history's last term if no object records it. It sorts as the newest in its timeline."""
 Newness = tuple[int, Term, LogIndex]
 """A sort key for logs: by timeline (`cluster.raft.lineage`), and then as in elections (Raft paper, section 5.4.1)."""
+HistoryGap = tuple[LogIndex, LogIndex]
+"""The entries whose command history a replica is missing: those after the first index, up to and including the second."""
+NO_GAP: HistoryGap = NOWHERE, NOWHERE
 Recency = tuple[int, int, LogIndex]
 """A sort key for sources of one hash in the logs of different shards: by timeline, the shard's first hash, and last index.
 
@@ -48,6 +51,7 @@ class Continuation:
     log_start: int
     extent: Extent
     forfeited: tuple[NodeId, ...]
+    history_gap: HistoryGap = NO_GAP
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +109,8 @@ class SurvivingReplica:
     loaded: whether an unfinished recovery has filled the replica with data from the archive or from a reserve.
     stopped: whether it is a reserve or has lost its log. The data of such a replica does not change, so a recovery can copy any
     hash range from it.
-    lacks_history: whether it is still missing a part of its documents' histories.
+    history_gap: the part of its documents' histories that it is still missing.
+    reserve: whether a recovery has removed it from its shard.
     """
 
     shard: ShardId
@@ -132,7 +137,12 @@ class SurvivingReplica:
     damaged_through: LogIndex = NOWHERE
     loaded: bool = False
     stopped: bool = False
-    lacks_history: bool = False
+    history_gap: HistoryGap = NO_GAP
+    reserve: bool = False
+
+    @property
+    def lacks_history(self) -> bool:
+        return self.history_gap != NO_GAP
 
     @property
     def newness(self) -> Newness:
@@ -182,6 +192,15 @@ class StoredCopy:
         # A descendant has all that its ancestor had of its range, unless a later recovery abandoned the descendant.
         return replica.line > line and not any(each.at <= source.start for each in replica.splits)
 
+    def has_history_for(self, source: Continuation) -> bool:
+        """Return whether this copy has command history that a source of the same shard is missing."""
+        replica, (after, last) = self.replica, source.history_gap
+        if replica.shard != source.shard or replica.shard == SYSTEM_SHARD or replica.loaded:
+            return False
+        last = min(last, max(replica.applied, replica.saved))
+        own_after, own_last = replica.history_gap
+        return after < last and (after < own_after or own_last < last)
+
 
 class Continuations:
     """The copies from which a recovery plan continues its shards, indexed by shard and by hash range."""
@@ -199,11 +218,11 @@ class Continuations:
         return self._ranged[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
 
     def losing(self, copy: StoredCopy) -> Iterator[Continuation]:
-        """Yield the sources that keep less of their range than a copy has, and do not name its node as forfeited."""
+        """Yield the sources that lack entries or history that a copy has, and do not name its node as forfeited."""
         own = self._by_id.get(copy.replica.shard)
         overlapping = self._overlapping(copy.start, copy.replica.end)
         for each in overlapping if own is None or own in overlapping else [own, *overlapping]:
-            if copy.node not in each.forfeited and copy.exceeds(each):
+            if copy.node not in each.forfeited and (copy.exceeds(each) or copy.has_history_for(each)):
                 yield each
 
 

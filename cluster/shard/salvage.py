@@ -117,11 +117,15 @@ class Salvage:
         return self._metadata.now_ms
 
     @property
-    def lacks_history(self) -> bool:
-        """Whether the replica was still missing a part of its documents' histories."""
-        with suppress(StorageDamaged):
-            return self.records.transfer_note(keys.SHARD_LACKING) is not None
-        return True
+    def history_gap(self) -> tuple[LogIndex, LogIndex]:
+        """The bounds of the missing command history, as in `Lacking`, or zeros. If unreadable, they cover all entries."""
+        with suppress(StorageDamaged, msgspec.DecodeError):
+            body = self.records.transfer_note(keys.SHARD_LACKING)
+            if body is None:
+                return LogIndex(0), LogIndex(0)
+            lacking = msgspec.msgpack.decode(body, type=Lacking)
+            return lacking.first, lacking.last
+        return LogIndex(0), self.saved
 
     def as_corrupt(self, why: str) -> Unsalvageable:
         """Return the description of this replica once one of its checkpoints has turned out to be unreadable."""
@@ -160,7 +164,7 @@ class Salvage:
             self._note_gap(batch)
         if not self.is_lossless:
             self._cut_histories(batch)
-        if self.saved > self.last_index:
+        if self.saved > self.last_index or self.history_gap == (0, self.saved):  # the latter rewrites an unreadable note
             self.records.put_transfer_note(batch, keys.SHARD_LACKING, msgspec.msgpack.encode(self._lacking()))
 
     def _note_gap(self, batch: Batch) -> None:

@@ -17,16 +17,61 @@ SLICE_BYTES = 512 * 1024
 
 
 def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Batch]:
-    """Lazily yield the copy in batches. The source must not change meanwhile. Raises StorageDamaged if it is unreadable."""
+    """Lazily yield the copy in batches. The source must not change meanwhile.
+
+    If a block is unreadable, the rest is copied from both ends toward it. Unless the block held only history, the copy is
+    then marked as damaged, and StorageDamaged is raised after the last batch.
+    """
+    lacks_history, damage = False, None
     for (family, old), (_, new) in zip(keys.shard_prefixes(source), keys.shard_prefixes(target), strict=True):
-        start, end = old, keys.after_prefix(old)
+        try:
+            for pairs in _slices(engine, family, old, keys.after_prefix(old)):
+                batch = Batch()
+                for key, value in pairs:
+                    moved = new + key[len(old) :]
+                    batch.put(family, moved, _resealed(family, key, value, moved))
+                yield batch
+        except StorageDamaged as error:
+            if family is Family.HISTORY:
+                lacks_history = True
+            else:
+                damage = error
+    if lacks_history:
+        yield _mark_history_missing(target)
+    if damage is not None:
+        yield mark_damaged(target, damage.message)
+        raise damage
+
+
+def _slices(engine: Engine, family: Family, start: bytes, end: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Yield the pairs in a range. At an unreadable block, read backward from the end, and then raise StorageDamaged."""
+    try:
         while pairs := scan_bytes(engine, family, start, end, SLICE_BYTES):
-            batch = Batch()
-            for key, value in pairs:
-                moved = new + key[len(old) :]
-                batch.put(family, moved, _resealed(family, key, value, moved))
-            yield batch
+            yield pairs
             start = pairs[-1][0] + b"\0"
+    except StorageDamaged:
+        with suppress(StorageDamaged):  # the failed slice may begin before the block
+            while pairs := list(engine.scan(family, start, end, limit=1)):
+                yield pairs
+                start = pairs[0][0] + b"\0"
+        while pairs := list(engine.scan(family, start, end, limit=1, reverse=True)):
+            yield pairs
+            end = pairs[-1][0]
+        raise
+
+
+def mark_damaged(shard: ShardId, why: str) -> Batch:
+    """Return a batch that marks a copy as damaged, so that it cannot be salvaged."""
+    batch, key = Batch(), keys.shard_meta(shard, keys.SHARD_DAMAGED)
+    batch.put(Family.META, key, keys.seal(Family.META, key, why.encode()))
+    return batch
+
+
+def _mark_history_missing(shard: ShardId) -> Batch:
+    """Return a batch that invalidates the note of missing history. Readers of an invalid note distrust the whole history."""
+    batch = Batch()
+    batch.put(Family.META, keys.shard_meta(shard, keys.SHARD_LACKING), b"")
+    return batch
 
 
 def _resealed(family: Family, key: bytes, value: bytes, moved: bytes) -> bytes:

@@ -5786,7 +5786,9 @@ class SurvivingReplica(_message.Message):
     DAMAGED_THROUGH_FIELD_NUMBER: _builtins.int
     LOADED_FIELD_NUMBER: _builtins.int
     STOPPED_FIELD_NUMBER: _builtins.int
-    LACKS_HISTORY_FIELD_NUMBER: _builtins.int
+    HISTORY_GAP_AFTER_FIELD_NUMBER: _builtins.int
+    HISTORY_GAP_LAST_FIELD_NUMBER: _builtins.int
+    RESERVE_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard ID."""
     term: _builtins.int
@@ -5833,8 +5835,12 @@ class SurvivingReplica(_message.Message):
     """Whether the replica is stopped, because it is a reserve or has lost its log. The data of a stopped replica does not change,
     so a recovery can copy any hash range from that replica.
     """
-    lacks_history: _builtins.bool
-    """Whether the replica has yet to receive part of its documents' histories."""
+    history_gap_after: _builtins.int
+    """The entry after which command history is missing."""
+    history_gap_last: _builtins.int
+    """The last entry with missing history, or 0."""
+    reserve: _builtins.bool
+    """Whether a recovery has removed the replica."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The voters in the latest configuration in the replica's log."""
@@ -5880,11 +5886,13 @@ class SurvivingReplica(_message.Message):
         damaged_through: _builtins.int = ...,
         loaded: _builtins.bool = ...,
         stopped: _builtins.bool = ...,
-        lacks_history: _builtins.bool = ...,
+        history_gap_after: _builtins.int = ...,
+        history_gap_last: _builtins.int = ...,
+        reserve: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "damaged_through", b"damaged_through", "detached", b"detached", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "lacks_history", b"lacks_history", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "loaded", b"loaded", "needs_restart", b"needs_restart", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "saved_index", b"saved_index", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "stopped", b"stopped", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "damaged_through", b"damaged_through", "detached", b"detached", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "history_gap_after", b"history_gap_after", "history_gap_last", b"history_gap_last", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "loaded", b"loaded", "needs_restart", b"needs_restart", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "reserve", b"reserve", "saved_index", b"saved_index", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "stopped", b"stopped", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -6026,6 +6034,8 @@ class Continuation(_message.Message):
     LAST_TERM_FIELD_NUMBER: _builtins.int
     LAST_INDEX_FIELD_NUMBER: _builtins.int
     FORFEITED_FIELD_NUMBER: _builtins.int
+    HISTORY_GAP_AFTER_FIELD_NUMBER: _builtins.int
+    HISTORY_GAP_LAST_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard ID."""
     hash_begin: _builtins.int
@@ -6042,6 +6052,10 @@ class Continuation(_message.Message):
     """The term of the last entry in the chosen log."""
     last_index: _builtins.int
     """The highest index that the chosen log contains, or that the checkpoints stored with that log reflect."""
+    history_gap_after: _builtins.int
+    """See `SurvivingReplica.history_gap_after`."""
+    history_gap_last: _builtins.int
+    """See `SurvivingReplica.history_gap_last`."""
     @_builtins.property
     def forfeited(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes whose replicas have more recent data than the chosen log. The operator has agreed to discard that data."""
@@ -6057,10 +6071,12 @@ class Continuation(_message.Message):
         last_term: _builtins.int = ...,
         last_index: _builtins.int = ...,
         forfeited: _abc.Iterable[_builtins.str] | None = ...,
+        history_gap_after: _builtins.int = ...,
+        history_gap_last: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["forfeited", b"forfeited", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "log_begin", b"log_begin", "shard_id", b"shard_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["forfeited", b"forfeited", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "history_gap_after", b"history_gap_after", "history_gap_last", b"history_gap_last", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "log_begin", b"log_begin", "shard_id", b"shard_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.sim.disk import Disk
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId
 from cluster.storage import keys
-from cluster.storage.engine import Batch
+from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from cluster.storage.shard_copy import copy_shard
 
@@ -29,3 +30,17 @@ def test_a_copy_has_the_sound_and_the_damaged_values_of_one_shard() -> None:
         assert keys.unseal(family, *sound) == old
         with pytest.raises(StorageDamaged):
             keys.unseal(family, *damaged)
+
+
+def test_a_copy_has_the_values_around_an_unreadable_block_and_is_marked_as_damaged() -> None:
+    disk, batch, target = Disk(lambda *_: None), Batch(), keys.aside(SHARD)
+    old, new = (dict(keys.shard_prefixes(shard))[Family.RECORDS] for shard in (SHARD, target))
+    for number in range(200):
+        batch.put(Family.RECORDS, old + bytes([number]), b"")
+    disk.write(batch)
+    disk.unreadable = Family.RECORDS, old + bytes([100])
+    with pytest.raises(StorageDamaged):
+        list(map(disk.write, copy_shard(disk, SHARD, target)))
+    copied = [key[-1] for key, _ in disk.scan(Family.RECORDS, new, keys.after_prefix(new))]
+    assert copied == [number for number in range(200) if number != 100]
+    assert disk.get(Family.META, keys.shard_meta(target, keys.SHARD_DAMAGED)) is not None

@@ -1,18 +1,23 @@
-"""Episodes in which the last copy of a child shard's range is in a replica of its parent. `episodes.py` registers them.
+"""Episodes in which a replica that a recovery removes has the last copy of some data. `episodes.py` registers them.
 
-In each episode, N1 misses a split, a recovery leaves the child with a single replica, and that replica is destroyed.
+In most of them, N1 misses a split, a recovery leaves the child with a single replica, and that replica is destroyed.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import until
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from chaos.sim.disasters.traffic import KEYS, SPACE
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.shardmap.hashing import HASH_SPACE
+from cluster.storage import keys
+from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
+    from cluster.core.node_core import NodeCore
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 FIRST = ShardId(1)
@@ -67,6 +72,110 @@ async def ceded_range_ahead_of_archive(stage: Stage) -> None:
     await ceded_range_lost(stage)
     stage.resume_uploads(*stage.world.names)
     await stage.write()  # before new nodes join, because any change of the metadata would correct the map
+
+
+async def source_without_history(stage: Stage) -> None:
+    """The newest survivor, N4, has a snapshot but no command history yet. N1 has the history, and is one entry behind."""
+    world = stage.world
+    await stage.elect(FIRST, N2)
+    await stage.write(times=30)
+    await stage.housekeep()
+    await stage.housekeep()  # the log is truncated, so N4 needs a snapshot
+    stage.ignore_history(N4)
+    move = world.loop.begin(stage.move(FIRST, N3, N4))
+    await until(lambda: (joined := world.nodes[N4].core.replicas.get(FIRST)) is not None and joined.applied > 0)
+    move.cancel()
+    stage.partition(N1)
+    await stage.write([stage.key_in(FIRST)])
+    await stage.housekeep()  # N4 has received this entry
+    stage.destroy(N2, N3)
+    stage.restart(N1)
+    await stage.try_recovery(N2, N3)
+    stage.restart(N4)
+
+
+async def reserve_with_unreadable_history(stage: Stage) -> None:
+    """A block of a reserve's history is unreadable when N1 sets the reserve aside. Then the recovery's source is destroyed."""
+    node = stage.world.nodes[N1]
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.housekeep()  # both learners have received these entries
+    stage.destroy(N3)
+    command = stage.world.loop.begin(stage.try_recovery(N3))
+    await until(lambda: FIRST in node.core.recovery.reserved, every_s=0.001)
+    rows = [key for key in node.disk.keys(Family.HISTORY) if key.startswith(keys.history_shard(FIRST))]
+    node.disk.unreadable = Family.HISTORY, rows[len(rows) // 2]
+    await until(lambda: FIRST in node.core.replicas, every_s=0.0002)
+    node.disk.unreadable = None  # the block was erased with the original
+    command.cancel()
+    stage.destroy(N2)
+
+
+async def source_lost_beside_corrupt(stage: Stage) -> None:
+    """One of two survivors has a corrupt document. The other is the recovery's source, and is then destroyed."""
+    await _lose_source_beside(stage, diverged=False)
+
+
+async def source_lost_beside_diverged(stage: Stage) -> None:
+    """Like `source_lost_beside_corrupt`, but the document has diverged."""
+    await _lose_source_beside(stage, diverged=True)
+
+
+async def second_voter_without_history(stage: Stage) -> None:
+    """N1 has a reserve, and its new replica votes before it has the command history. Then the source is destroyed."""
+    node = stage.world.nodes[N1]
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    await stage.write(times=30)
+    await stage.housekeep()
+    await stage.housekeep()  # the log is truncated, so a new replica needs a snapshot
+    stage.destroy(N3)
+    stage.ignore_history(N1)
+    await stage.try_recovery(N3)
+    await until(
+        lambda: (known := node.core.router.map.get(FIRST)) is not None and {each.node for each in known.replicas} == {N1, N2}
+    )
+    await stage.housekeep()  # N1 erases the reserves that it does not need
+    if node.core.replicas[FIRST].stored.expects_history and FIRST not in node.core.recovery.reserved:
+        raise Violation("losses", f"{N1} has erased the only second copy of the history of shard {FIRST}")
+    stage.destroy(N2)
+    stage.restart(N1)
+
+
+def _find_fault(stage: Stage, *, diverged: bool) -> None:
+    node, document = stage.world.nodes[N1], DocumentId(SPACE, KEYS[0])
+
+    def find(core: NodeCore, now_ms: float) -> None:
+        replica, why = core.replicas[FIRST], f"{document} is wrong (asked for by the simulation)"
+        if diverged:
+            replica.found_diverged(why, document, core._turn)
+        else:
+            replica.found_unreadable(why, core._turn)
+        core.replica_changed(replica, now_ms)
+
+    node.ask(find)
+
+
+async def _lose_source_beside(stage: Stage, *, diverged: bool) -> None:
+    node = stage.world.nodes[N1]
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    await stage.write()
+    await stage.housekeep()  # both learners have received these entries
+    stage.destroy(N3)
+    stage.ignore_invitations(N1, FIRST)
+    _find_fault(stage, diverged=diverged)
+    await stage.try_recovery(N3)
+    await until(lambda: FIRST not in node.core.replicas)
+    await stage.housekeep()
+    stage.destroy(N2)
+    stage.restart(N1)
+    await until(lambda: node.up)
+    plan = await stage.dry_run(N2, N3, only=frozenset())
+    if not any(each.shard == FIRST and N1 in each.forfeited for each in plan.shards):
+        raise Violation("losses", f"the copy of shard {FIRST} on {N1} was erased or trusted, although one document is wrong")
 
 
 async def _miss_split(stage: Stage) -> ShardId:

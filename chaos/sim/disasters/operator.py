@@ -23,7 +23,7 @@ from cluster.errors import (
     NothingSurvives,
     QuorumStands,
 )
-from cluster.ids import NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview.calls import ask_one
 from cluster.overview.isolation import isolate
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
@@ -171,6 +171,7 @@ class DisasterOperator:
         self._types(f"moot shards recover --lost {names}: " + "; ".join(map(_described, plan.shards)))
         for each in plan.shards:
             self._check_reserves(each)
+            self._check_history(each)
             world.journals.agreed((each.start, each.end), each.kept)
             if each.keeps_unconfirmed:
                 world.journals.agreed((each.start, each.end), (each.from_line, each.commit_index), each.last_term)
@@ -190,6 +191,19 @@ class DisasterOperator:
             reserves = node.core._held.reserved if node.up and node.name not in order.forfeited else []
             if any(each.start < order.end and order.start < each.end for each in reserves):
                 raise Violation("losses", f"shard {order.shard} is to start empty, although {node.name} has a reserve of it")
+
+    def _check_history(self, order: ShardRecovery) -> None:
+        """Fail if the plan needs no `--give-up` although it deletes a replica with command history that its source lacks."""
+        if order.shard == SYSTEM_SHARD or order.origin is not Origin.SURVIVOR or order.forfeited:
+            return
+        running = [node.core.replicas for node in self._machines.existing if node.up]
+        replicas = {each[order.shard].node: each[order.shard] for each in running if order.shard in each}
+        source = replicas.get(order.source)
+        if source is None or source.raft.configuration.loaded or (gap := source.stored.lacking) is None:
+            return
+        for name, other in replicas.items():
+            if name in order.rebuilt and other.stored.lacking is None and gap.first < min(gap.last, other.applied):
+                raise Violation("losses", f"the operator was not told that shard {order.shard} loses the history on {name}")
 
     def _step_done(self, step: str) -> None:
         self._world.note("operator", "done", step)

@@ -24,7 +24,7 @@ from cluster.placement.recovery_plan import RecoveryPlan
 from cluster.raft.configuration import voters_of
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.messages.halts import AbortQuery
-from cluster.shard.messages.ready import InviteItem
+from cluster.shard.messages.ready import HistoryChunk, InviteItem
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
 
@@ -130,6 +130,10 @@ class Stage:
     def ignore_verdicts(self, name: NodeId) -> None:
         """Make a node drop divergence reports, and the corrections for diverged documents, until it restarts."""
         self._ignore(name, VerdictItem)
+
+    def ignore_history(self, name: NodeId) -> None:
+        """Make a node drop the command history that peers send to it until it restarts."""
+        self._ignore(name, HistoryChunk)
 
     def ignore_invitations(self, name: NodeId, shard: ShardId) -> None:
         """Make a node drop invitations to join a shard until it restarts."""

@@ -27,6 +27,7 @@ from cluster.shard.persistence.snapshot import erase_stored
 from cluster.shard.salvage import ReadSalvage, Salvage, Unsalvageable
 from cluster.storage import keys
 from cluster.storage.engine import Batch
+from cluster.storage.shard_copy import mark_damaged
 
 CopyShard = Callable[[ShardId, ShardId], Iterator[Batch]]
 
@@ -54,6 +55,8 @@ class ReservesAside:
         }
         """The remaining slices of each copy; None before the first slice."""
         self._salvages: dict[ShardId, Salvage | Unsalvageable] = {}
+        self._faults: dict[ShardId, str] = {}
+        """For each suspended replica, why no recovery may continue from its copy, or an empty string."""
         self.busy = bool(self._moving)
         self.deadline_ms = math.inf
 
@@ -69,7 +72,9 @@ class ReservesAside:
         The replica's own record and data do not change, so a restart discards the partial copy and opens the replica.
         """
         shard = reserve.shard.shard
-        self._replicas[shard].checkpoint(self._turn)
+        replica = self._replicas[shard]
+        self._faults[shard] = replica.health.damaged or replica.health.diverged
+        replica.checkpoint(self._turn)
         self._held.stop(shard)
         self._held.open_again(shard)
         self._held.suspended.add(shard)
@@ -152,16 +157,14 @@ class ReservesAside:
             self._rest(shard)
 
     def _give_up(self, shard: ShardId, why: str) -> None:
-        """Abandon the move of an unreadable reserve.
+        """End the move of a reserve that is partly unreadable. It stays aside, and no recovery continues from it.
 
-        One that was leaving is erased, so that the shard can get a second copy.
+        Of a reserve that was leaving, only the readable data is kept, so that the shard can get a second copy on this node.
         """
-        if self.is_returning(shard):
-            self._rest(shard)
+        returns = self.is_returning(shard)
+        self._rest(shard)
+        if returns:
             self.found_unreadable(shard, why)
-        else:
-            self._erase_original(shard)
-            self.erase(shard)
 
     def _rest(self, shard: ShardId) -> None:
         """End a copy, so that the reserve is the data that is set aside."""
@@ -170,9 +173,11 @@ class ReservesAside:
         self._save(replace(self._held.aside[shard], phase=Phase.ASIDE))
 
     def _erase_original(self, shard: ShardId) -> None:
-        """Erase the data under the shard's own keys. A suspended replica keeps its data, and resumes instead."""
+        """Erase the data under the shard's own keys. A suspended replica resumes instead, and passes any fault to its copy."""
         if shard in self._held.suspended:
             self._held.suspended.remove(shard)
+            if fault := self._faults.pop(shard):
+                self._turn.batch.extend(mark_damaged(keys.aside(shard), fault))
         else:
             self._held.erase_reserve(shard)
 

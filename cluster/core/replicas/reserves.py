@@ -5,13 +5,16 @@ would lose everything. Each of them therefore stops and keeps its data on disk a
 shard. Surveys report a reserve like a replica whose log is lost, and a later recovery can continue from it
 (`cluster.shard.salvage`).
 
+A replica with a corrupt or diverged document may be the only other copy of the remaining documents, so it is kept too. It is
+marked as damaged: no recovery continues from it, and one that would delete it needs `--give-up`.
+
 If the node is invited to the shard again, the reserve is set aside for the new replica (`cluster.core.replicas.aside`).
 
 A recovery also deletes a part of its source, if that predates a split whose child continues from another source. While the
 child has only one copy, the source is first copied aside as a reserve.
 
 Invariant: a reserve is kept until its range has a complete second copy: either the shard map shows two voters for all of it, or
-this node's new replica has everything up to the recovery.
+this node's new replica has everything up to the recovery. It is also kept while that replica expects its command history.
 """
 
 from __future__ import annotations
@@ -58,9 +61,10 @@ class Reserves:
             return False
         halted = LogIndex(0)
         if replica is not None:
-            # No recovery can continue from such a replica, and salvaging it could hide its fault.
-            if replica.health.damaged or replica.health.diverged or not replica.raft.configuration.voters:
+            if not replica.raft.configuration.voters:
                 return False
+            if fault := replica.health.damaged or replica.health.diverged:
+                replica.stored.note_damage(fault, self._turn.batch)  # otherwise a salvage could hide the fault
             halted = halted_at(replica)
             replica.checkpoint(self._turn)
             self._held.stop(shard)
@@ -76,7 +80,8 @@ class Reserves:
         """
         record, replica = self._held.records[shard], self._replicas[shard]
         raft, copied = replica.raft, self._aside.salvage(shard)
-        if replica.health.damaged or replica.health.diverged or not raft.configuration.voters:
+        is_faulty = replica.health.damaged or replica.health.diverged
+        if not raft.configuration.voters or (is_faulty and copied is not None):  # a faulty copy displaces no earlier one
             return
         if self._is_spare(end, record.shard.end) or self.is_aside_needed(shard, record.shard.end):
             return
@@ -106,13 +111,16 @@ class Reserves:
             if self._is_replicated(record):
                 self._held.erase_reserve(shard)
         for shard, each in list(self._held.aside.items()):
+            successor = self._replicas.get(shard)
+            if successor is not None and successor.stored.expects_history:
+                continue  # it may be the second voter
             if each.phase is Phase.ASIDE and (self._is_rebuilt(each.reserve) or self._is_replicated(each.reserve)):
                 self._aside.erase(shard)
 
     def _is_rebuilt(self, reserve: Held) -> bool:
-        """Whether the new local replica has the reserve's whole range, with its history, and has applied the recovery."""
+        """Whether the new local replica has the reserve's whole range, and has applied the recovery."""
         replica = self._replicas.get(reserve.shard.shard)
-        if replica is None or is_unsettled(replica) or replica.stored.expects_history or replica.stored.ahead_of_log:
+        if replica is None or is_unsettled(replica) or replica.stored.ahead_of_log:
             return False
         is_recovered = not skips_terms(replica.raft.term_of(replica.raft.last_index), reserve.term)
         is_whole = is_recovered and replica.health.may_lead and replica.cache.interval[1] >= reserve.shard.end

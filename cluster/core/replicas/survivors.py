@@ -3,8 +3,8 @@
 A replica counts even if it is not running or has no configuration. If a reserve is set aside for it, both copies count. The
 shard itself can continue only from the better one: the newer of those that are not corrupt.
 
-Invariant: a recovery proceeds only if no local replica has newer data for a hash range than that range's source, unless the
-plan lists the replica as forfeited. This check is independent of the planner's logic.
+Invariant: a recovery proceeds only if no local replica has entries or command history that its range's source lacks, unless
+the plan lists the replica as forfeited. This check is independent of the planner's logic.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from cluster.core.replicas.unapplied import READ_BYTES, unapplied_splits
 from cluster.errors import NoReplica, StaleConfiguration, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
 from cluster.placement.surveys import (
+    NO_GAP,
     Continuation,
     Continuations,
     DocumentEntry,
@@ -90,8 +91,10 @@ class Survivors:
             if not sources.concern(shard, record.shard.start, self._widest_end(record)):
                 continue
             for replica in self._copies(shard, []):
-                for each in sources.losing(StoredCopy(self._node, record.shard.start, replica)):
-                    has = f"{self._node} has entries of shard {shard} up to {replica.extent.index}"
+                copy = StoredCopy(self._node, record.shard.start, replica)
+                for each in sources.losing(copy):
+                    what = "entries" if copy.exceeds(each) else "history rows"
+                    has = f"{self._node} has {what} of shard {shard} up to {replica.extent.index}"
                     keeps = f"the plan would erase them and continue shard {each.shard} from entry {each.extent.index}"
                     raise StaleConfiguration(f"{has}: {keeps}", index=replica.extent.index)
 
@@ -216,7 +219,7 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
     """Describe a running replica, so that the planner can choose the newest survivor."""
     raft, health = replica.raft, replica.health
     now, is_sound = raft.configuration, not (health.damaged or health.diverged)
-    halted = halted_at(replica)
+    halted, lacking = halted_at(replica), replica.stored.lacking
     return dataclasses.replace(
         _configured(replica.id, now, raft.term, raft.term_of(raft.last_index), raft.last_index),
         commit_index=raft.commit_index,
@@ -228,7 +231,7 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
         applied=max(replica.applied, raft.snapshot.index),
         saved=max(replica.cache.written_through, replica.stored.newest_entry if replica.stored.ahead_of_log else LogIndex(0)),
         needs_restart=is_sound and not (health.may_lead or halted),
-        lacks_history=replica.stored.lacking is not None,
+        history_gap=NO_GAP if lacking is None else (lacking.first, lacking.last),
     )
 
 
@@ -241,13 +244,13 @@ def _salvaged(record: Held, salvage: Salvage | Unsalvageable) -> SurvivingReplic
         found = dataclasses.replace(
             found, commit_index=salvage.applied, applied=salvage.applied, damaged_through=salvage.damaged_through
         )
-        found = dataclasses.replace(found, lacks_history=salvage.lacks_history)
+        found = dataclasses.replace(found, history_gap=salvage.history_gap)
         if record.reserve and record.halted_at:
             found = dataclasses.replace(found, unwell=f"it has halted at entry {record.halted_at}", halted_at=record.halted_at)
     else:
         found = _configured(shard.shard, Configuration(()), record.term, Term(0), LogIndex(0))
         found = dataclasses.replace(found, unwell=salvage.why, line=salvage.line)
-    return dataclasses.replace(found, end=shard.end, saved=salvage.saved, detached=True, stopped=True)
+    return dataclasses.replace(found, end=shard.end, saved=salvage.saved, detached=True, stopped=True, reserve=record.reserve)
 
 
 def _configured(shard: ShardId, now: Configuration, term: Term, last_term: Term, last_index: LogIndex) -> SurvivingReplica:

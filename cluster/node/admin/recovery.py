@@ -16,7 +16,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
 from cluster.node.membership.join_server import register_message
 from cluster.placement.recovery_plan import Cession, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import Continuation, Extent, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import Continuation, Extent, HistoryGap, ShardStart, Survey, SurvivingReplica
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.shardmap import nodes as registry
@@ -322,20 +322,26 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "damaged_through": replica.damaged_through,
         "loaded": replica.loaded,
         "stopped": replica.stopped,
-        "lacks_history": replica.lacks_history,
+        **_gap_row(replica.history_gap),
+        "reserve": replica.reserve,
     }
+
+
+def _gap_row(gap: HistoryGap) -> Row:
+    return {"history_gap_after": gap[0], "history_gap_last": gap[1]}
 
 
 def _continuation_row(each: Continuation) -> Row:
     hashes = {"hash_begin": each.start, "hash_end": each.end, "log_begin": each.log_start}
     extent = {"line": each.extent.line, "last_term": each.extent.term, "last_index": each.extent.index}
-    return {"shard_id": each.shard, **hashes, **extent, "forfeited": each.forfeited}
+    return {"shard_id": each.shard, **hashes, **extent, "forfeited": each.forfeited, **_gap_row(each.history_gap)}
 
 
 def _continuation_of(row: Row) -> Continuation:
     extent = Extent(row["line"], Term(row["last_term"]), LogIndex(row["last_index"]))
     hashes = row["hash_begin"], row["hash_end"], row["log_begin"]
-    return Continuation(ShardId(row["shard_id"]), *hashes, extent, tuple(row["forfeited"]))
+    gap = LogIndex(row["history_gap_after"]), LogIndex(row["history_gap_last"])
+    return Continuation(ShardId(row["shard_id"]), *hashes, extent, tuple(row["forfeited"]), gap)
 
 
 def _recovery_of(row: Row) -> ShardRecovery:

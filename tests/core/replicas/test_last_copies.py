@@ -134,8 +134,21 @@ def test_a_corrupt_replica_beside_a_better_reserve_still_counts_toward_its_quoru
 def test_of_two_equal_logs_the_one_with_the_whole_history_is_the_source():
     voters, lost = ("n1", "n2", "n3", "n4", "n5"), LOST | {"n5"}
     whole = replace(survey(replica(1, 30, voters, HALF)), known=lost)
-    partial = replace(whole, node="n4", replicas=(replace(whole.replicas[1], lacks_history=True),))
+    partial = replace(whole, node="n4", replicas=(replace(whole.replicas[1], history_gap=(0, 20)),))
     assert plan_recovery([whole, partial], lost).shards[0].source == "n1"
+
+
+@pytest.mark.parametrize(
+    ("applied", "gap", "is_named"),
+    [(29, (0, 0), True), (29, (15, 25), True), (29, (0, 15), True), (29, (10, 20), False), (10, (0, 0), False)],
+)
+def test_an_older_copy_is_named_if_it_has_history_that_the_source_lacks(applied, gap, is_named):
+    voters, lost = ("n1", "n2", "n3", "n4", "n5"), LOST | {"n5"}
+    older = replace(survey(replace(replica(1, 29, voters, HALF), applied=applied, history_gap=gap)), known=lost)
+    newer = replace(older, node="n4", replicas=(replace(replica(1, 30, voters, HALF), history_gap=(10, 20)),))
+    order = plan_recovery([older, newer], lost).shards[0]
+    assert (order.source, order.forfeited) == ("n4", ("n1",) if is_named else ())
+    assert ("n1 has command history that the source on n4 lacks (entries 11 to 20)" in order.caution) == is_named
 
 
 def test_a_later_plan_may_keep_a_lower_index_of_a_child_but_not_of_the_same_log():

@@ -10,7 +10,7 @@ import pytest
 
 from cluster.core.node_metadata import Phase
 from cluster.core.replicas.reserves import Reserves
-from cluster.ids import NodeId, Term
+from cluster.ids import DocumentId, NodeId, Term
 from cluster.session.operations import Kind
 from cluster.storage import keys, shard_copy
 from cluster.storage.engine import Batch, Family
@@ -169,6 +169,20 @@ def test_a_replica_resumes_unchanged_after_it_is_copied_aside(restarts: bool, mo
     assert has_reserve(world) == has_keys_aside(world) == (not restarts)
     recover(world, "n2", "n3")
     assert numbers(world, "n1") == [0, 1]
+
+
+def test_the_copy_of_a_diverged_replica_is_marked_as_damaged_and_the_original_is_not() -> None:
+    world, _ = tallies(KEY, nodes=3, shards=1, registry=True)
+    add(world, "n1", 1)
+    world.run(500)
+    lose(world, "n2", "n3")
+    core = world.nodes[NodeId("n1")].core
+    core.replicas[SHARD].found_diverged("it was outvoted", DocumentId("tally", KEY), core._turn)
+    core.recovery._reserves.preserve(SHARD, 1, Term(2_000_000))
+    world.run_until(lambda: SHARD in core.replicas and phase(world) is Phase.ASIDE)
+    (copy,) = core.recovery.survey(frozenset()).other_copies
+    assert (copy.is_corrupt, copy.unwell) == (True, "it was outvoted")
+    assert not core.replicas[SHARD].health.damaged
 
 
 class DrivenRocks(RocksEngine):
