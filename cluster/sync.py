@@ -124,7 +124,7 @@ def connect(
 class PendingAnswer(BlockingAnswer[asynchronous.PendingAnswer, Answer]):
     """A future for an operation that is in flight. `result()` returns the Answer.
 
-    The operation runs even if you never await this future, and cancelling the wait does not cancel the operation.
+    The operation runs even if you never wait for this future, and cancelling the wait does not cancel the operation.
     """
 
     __slots__ = ()
@@ -476,7 +476,8 @@ class Watch(BlockingSteps[asynchronous.Watch, Change]):
     """A subscription to one document: `for change in watch`. If the watch fails, the iterator raises the error.
 
     A watch uses credit-based flow control: the server sends at most `Settings.watch_credit_bytes` of changes that your code has
-    not consumed yet. A slow consumer therefore receives fewer, larger changes instead of a growing backlog.
+    not consumed yet. At that limit the server combines further changes, so a slow consumer receives fewer, larger changes
+    instead of a growing backlog.
 
     The watch ends when its `with` block exits, when `close()` is called, or when it is garbage-collected.
     """
@@ -496,7 +497,7 @@ class Watch(BlockingSteps[asynchronous.Watch, Change]):
     @property
     def behind(self) -> int:
         """The number of changes that have arrived but have not been consumed. If it is not 0, the view is out of date, so
-        consume those changes before you act on it. Changes can accumulate while you await the result of a message, for example.
+        consume those changes before you act on it. Changes can accumulate while you wait for the result of a message.
         """
         return self._inner.behind
 
@@ -522,7 +523,7 @@ class Watch(BlockingSteps[asynchronous.Watch, Change]):
 
 
 class Ask(Blocking[asynchronous.Ask]):
-    """A request from a document. This client holds a lease on it, and the ask is redelivered if the lease expires.
+    """A request from a document. This client holds a lease on the request, which is redelivered if the lease expires.
 
     document: the document that issued the ask.
     id: the ask's ID, which is the same on every delivery.

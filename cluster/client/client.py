@@ -135,7 +135,7 @@ class Answer:
 class PendingAnswer:
     """A future for an operation that is in flight. `await` it to get the Answer.
 
-    The operation runs even if you never await this future, and cancelling the wait does not cancel the operation.
+    The operation runs even if you never wait for this future, and cancelling the wait does not cancel the operation.
     """
 
     __slots__ = ("_check", "_future", "_generation")

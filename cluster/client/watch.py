@@ -127,7 +127,7 @@ class Watch:
     @property
     def behind(self) -> int:
         """The number of changes that have arrived but have not been consumed. If it is not 0, the view is out of date, so
-        consume those changes before you act on it. Changes can accumulate while you await the result of a message, for example.
+        consume those changes before you act on it. Changes can accumulate while you wait for the result of a message.
         """
         return len(self.arrivals.deltas)
 

@@ -53,7 +53,7 @@ async def test_a_page_finds_documents_by_an_index() -> None:
 
 async def test_the_gate_of_the_aggregate_is_asked() -> None:
     async with browsing() as browser:
-        gated = GAMES.replace("class Leaderboard(Aggregate, source=Game.result):\n    gate = anyone", GATED)
+        gated = GAMES.replace("    gate = anyone\n\n    games =", GATED + "\n    games =")
         assert gated != GAMES
         browser.backend.deploy("games", gated)
         browser.who = "ann@acme"
@@ -62,8 +62,7 @@ async def test_the_gate_of_the_aggregate_is_asked() -> None:
         assert (await browser.get("/games/one/-aggregate/Leaderboard")).status == 403
 
 
-GATED = """class Leaderboard(Aggregate, source=Game.result):
-    @read.gate
+GATED = """    @read.gate
     def members(self, who: Principal) -> bool:
         return who.authority == "acme"
 """

@@ -182,7 +182,7 @@ def test_one_principal_is_answered_for_once() -> None:
     class Plain(Sale):
         workers = (len,)
 
-    with pytest.raises(TypeError, match=r"charge answers for payments@acme, and so does @answers"):
+    with pytest.raises(TypeError, match=r"charge and an @answers method .* payments@acme"):
         read_declaration(Twice)
     with pytest.raises(TypeError, match=r"Plain\.workers must be functions with @worker, not <built-in function len>"):
         read_declaration(Plain)

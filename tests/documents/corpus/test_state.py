@@ -486,6 +486,6 @@ def test_state_does_what_python_does() -> None:
 
 
 def test_the_reference_has_the_size_of_the_corpus() -> None:
-    found = re.search(r"(\d+) idioms on", REFERENCE.read_text())
+    found = re.search(r"(\d+) idioms", REFERENCE.read_text())
     assert found is not None
     assert int(found[1]) <= len(LINES), "the corpus has lost something"
