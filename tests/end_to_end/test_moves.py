@@ -334,7 +334,7 @@ async def test_a_dead_node_gets_a_replica_only_with_force_and_the_move_can_be_re
     assert (await shard_of(live)).learners == []
 
     async def begun() -> None:
-        assert "looks dead" in (await move_half_way(live, leaving, joining)).json["error"]["message"]
+        assert "is dead" in (await move_half_way(live, leaving, joining)).json["error"]["message"]
 
     await soon(begun)
     taken_back = await move(live, joining, leaving)
