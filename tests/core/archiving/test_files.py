@@ -226,7 +226,7 @@ def test_a_file_that_is_nowhere_is_gone_and_holds_up_nobody() -> None:
     other, more = hung(client, 2)
     store.run(1_000)
     del store.objects[names(store, hash)[0]]
-    assert "1 files" in verify(Archive(store, CLUSTER.hex())).problems[FILES]
+    assert "1 large file" in verify(Archive(store, CLUSTER.hex())).problems[FILES]
     again = started_again(store)
     shared, client = Shared(again, store), again.client()
     shared.run(15_000)

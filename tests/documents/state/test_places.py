@@ -201,5 +201,5 @@ def test_the_error_has_the_name_of_the_authors_class(make_desk: Any) -> None:
     wishes = WishList(3)
     desk.root.set("mine", wishes)
     desk.root.set("yours", wishes)
-    with pytest.raises(StoredTwice, match="one WishList was at mine and at yours"):
+    with pytest.raises(StoredTwice, match="WishList at mine and at yours"):
         settle(desk.journal)
