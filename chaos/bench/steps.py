@@ -146,7 +146,7 @@ def bench_steps(
     for place, operation in enumerate(chosen):
         tell(operation)
         spending = msgspec.structs.replace(filling, channel=f"spend{place}", payload=b"{}", index=3, limits=limits)
-        gc.collect()
+        gc.collect(0)  # the previous operation's garbage; a full collection would scan the whole heap each time
         gc.disable()
         try:
             began = time.process_time()

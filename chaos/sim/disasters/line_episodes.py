@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from chaos.checkers.disasters.archives import NOTICE_MS
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.archive.names import BASES, LOGS
@@ -100,7 +101,10 @@ async def split_after_gap(stage: Stage) -> None:
     await _until_base(stage, child, HASH_SPACE)
     stage.stall_uploads(N1, prefix=BASES)
     archive = world.stores.archive_of(world.machines.cluster)
-    await stage.let_operator_work(lambda: world.archives.has_gap and child in read_catalog(archive).divisions)
+    ends_ms = world.now_ms + NOTICE_MS  # there is no gap if leadership moved to a node that still had the entries
+    await stage.let_operator_work(
+        lambda: (world.archives.has_gap or world.now_ms > ends_ms) and child in read_catalog(archive).divisions
+    )
     stage.destroy_all()
 
 
