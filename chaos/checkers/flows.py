@@ -52,7 +52,7 @@ def second_version(bundle: bytes) -> bytes:
 
 def is_meant(traceback: str) -> bool:
     """Whether a traceback is expected: a deliberate failure, a segment blocked by one, or an upgrade blocked by a flow."""
-    return any(text in traceback for text in ('raise ValueError("meant")', "FlowBlocked", "handler run.pause is gone"))
+    return any(text in traceback for text in ('raise ValueError("meant")', "FlowBlocked", "handler run.pause was removed"))
 
 
 BUNDLE = from_path(Path(clock.__file__).with_name("errand.py")).encode()
