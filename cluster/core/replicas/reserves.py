@@ -13,8 +13,9 @@ If the node is invited to the shard again, the reserve is set aside for the new 
 A recovery also deletes a part of its source, if that predates a split whose child continues from another source. While the
 child has only one copy, the source is first copied aside as a reserve.
 
-Invariant: a reserve is kept until its range has a complete second copy: either the shard map shows two voters for all of it, or
-this node's new replica has everything up to the recovery. It is also kept while that replica expects its command history.
+Invariant: a reserve is kept until the documents of its range have a second copy: either the shard map shows two voters for all
+of it, or this node's new replica has everything up to the recovery. It is also kept while that replica expects its command
+history. The shard map does not show whether a voter on another node has the history, so the invariant does not cover that case.
 """
 
 from __future__ import annotations
