@@ -523,10 +523,10 @@ class Node:
         """Log a fatal error, and make `wait` raise it."""
         if self._ended is None or self._ended.done():
             return
-        reason = error.reason if isinstance(error, ClusterError) else type(error).__name__
+        reason, why = (error.reason, error.message) if isinstance(error, ClusterError) else (type(error).__name__, str(error))
         _log.critical(
             "node %(node)s is stopping after a fatal error: %(reason)s: %(why)s",
-            log_event("node_failed", reason=reason, node=self.node, why=getattr(error, "message", error)),
+            log_event("node_failed", reason=reason, node=self.node, why=why),
             exc_info=error,
         )
         note_failure(Path(self.config.data_dir), error)

@@ -211,7 +211,7 @@ class Membership:
         are rotated.
 
         wake: called when the node core has new metadata.
-        register: sends a message to the system document; used in a single-node cluster.
+        register: sends a message to the system document; used when no peer can register this node.
         """
         while True:
             others = self._others
