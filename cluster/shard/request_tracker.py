@@ -655,7 +655,7 @@ class RequestTracker:
         if self.leader_tasks is not None:
             self._note(live, self.leader_tasks, turn)
             if not live.code_revision and live.id in self._fanout.documents:
-                self._batcher.cache.touch(live.id)  # it may have been thawed after missing a deployment
+                self._batcher.cache.touch_watched([live.id])  # it may have been thawed after missing a deployment
             if self._asks is not None:
                 self._asks.changed(live, self.time_ms, turn)
 

@@ -269,7 +269,7 @@ class Batcher:
         self.forget_creations(commands)
         for command in commands:
             if command.kind == CommandKind.UPGRADE:
-                self.cache.touch((command.space, command.key))
+                self.cache.touch_watched([(command.space, command.key)])
 
     def reset(self) -> None:
         """Clear all in-flight state when leadership ends."""

@@ -344,6 +344,7 @@ class Reader:
         Returns None if it must wait for an upgrade, for its connect command, or for its view to be prepared.
         """
         live = self._living(operation, now_ms, unanswered)
+        self._cache.watch(live)
         if self._awaits_upgrade(live, stream, operation, unanswered):
             return None
         seen = (operation.epoch, operation.index) if operation.index >= 0 else None
@@ -376,7 +377,7 @@ class Reader:
             raise compared()
         live = self._cache.find(operation.space, operation.key)
         if live is not None and live.instance is not None:
-            self._cache.read(live)
+            self._cache.watch(live)
             if self._awaits_upgrade(live, stream, operation, unanswered):
                 return None
         if self._fanout.subscribers is None:

@@ -15,6 +15,7 @@ from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.session.operations import Kind
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import CommandKind, decode_row
+from cluster.shard.persistence import cache
 from cluster.shard.proposals import links
 from cluster.shard.proposals.links import HOPS_AT_ONCE, PAUSE_MS, PAUSE_MS_MAX, pause_after
 from cluster.storage.history import HistoryStore
@@ -153,6 +154,19 @@ def test_a_document_that_left_memory_is_up_to_date_soon_after_its_next_use() -> 
     world.run(3_000)
     assert kinds(world, "a").count(CommandKind.LINK) == before, "nobody needs it"
     comes_to_see(world, client, "a", 3)
+
+
+def test_a_watch_brings_a_document_up_to_date_while_the_queue_of_used_documents_is_full(monkeypatch) -> None:
+    world, client = mirrors("a", "b", cache_bytes_max=1)
+    ask(client, Kind.SEND, "a", "look", keys=["b"])
+    comes_to_see(world, client, "a", 0)
+    world.run(3_000)
+    ask(client, Kind.SEND, "b", "put", number=1)
+    world.run(3_000)
+    monkeypatch.setattr(cache, "TOUCHED_MAX", 0)
+    client.call(Kind.WATCH, "a", "", None, space=SPACE, epoch=0, index=-1)
+    world.run(200)
+    assert seen(client, "a") == 1
 
 
 def test_a_repeated_message_brings_a_document_up_to_date_too() -> None:
