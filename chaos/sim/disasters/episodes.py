@@ -452,6 +452,7 @@ async def named_shard(stage: Stage) -> None:
 
 _episode(nodes=5)(plan_episodes.silent_newer_replica)
 _episode()(plan_episodes.unknown_node_returns)
+_episode(quiet=True)(plan_episodes.node_known_by_gossip)
 _episode()(plan_episodes.unknown_majority)
 _episode(nodes=4, archive=COLD)(plan_episodes.damaged_pack)
 _episode(archive=FREQUENT_BASES)(plan_episodes.damaged_newest_bases)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import links_of, until
@@ -56,6 +57,17 @@ async def unknown_node_returns(stage: Stage) -> None:
     await stage.try_recovery(N2, N3)
     node.restart()
     await _check_stops(stage, name)
+
+
+async def node_known_by_gossip(stage: Stage) -> None:
+    """A node joins and is destroyed with the majority. The survivor has learned of it only through gossip."""
+    world, survivor = stage.world, stage.world.nodes[N1]
+    await stage.elect(SYSTEM_SHARD, N2)
+    with patch.object(survivor.core, "on_frame"):
+        await world.machines.add()
+        await until(lambda: survivor.membership is not None and len(survivor.membership.members.node_statuses()) > 3)
+        stage.destroy(N2, N3, N4)
+        await stage.housekeep()  # the frames in flight are dropped too
 
 
 async def unknown_majority(stage: Stage) -> None:

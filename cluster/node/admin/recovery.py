@@ -31,11 +31,12 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
     survey = context.core.recovery.survey(lost)
     ceilings = survey.ceilings
     assert ceilings is not None, "a local survey must include ceilings"
+    listed = {node.node for node in context.nodes()}  # `moot status` also names nodes that only gossip knows
     return {
         "node_id": survey.node,
         "heard": sorted(survey.heard | _believed_alive(context, lost)),
         "barred": sorted(survey.barred),
-        "known": sorted(survey.known),
+        "known": sorted(survey.known | (lost & listed)),
         "removed": sorted(survey.removed),
         "replicas": [_replica_row(replica) for replica in survey.replicas],
         "shard_map_version": survey.map_version,

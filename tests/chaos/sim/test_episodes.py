@@ -92,6 +92,13 @@ def test_an_episode_expects_only_what_survives_while_random_clients_write(episod
 
 
 @pytest.mark.slow
+def test_a_recovery_accepts_every_node_that_status_lists_as_lost():
+    """In other seeds, the survivor's registry has the node too."""
+    outcome = run(SCRIPTED["node-known-by-gossip"].draw(2))
+    assert not outcome.failed, verdict(outcome)
+
+
+@pytest.mark.slow
 def test_a_child_returns_to_a_shard_map_that_lost_it_while_its_replica_was_reopening():
     """Only some seeds have this timing."""
     outcome = run(SCRIPTED["ceded-range-ahead-of-archive"].draw(2))
