@@ -63,11 +63,20 @@ async def node_known_by_gossip(stage: Stage) -> None:
     """A node joins and is destroyed with the majority. The survivor has learned of it only through gossip."""
     world, survivor = stage.world, stage.world.nodes[N1]
     await stage.elect(SYSTEM_SHARD, N2)
-    with patch.object(survivor.core, "on_frame"):
+    membership = survivor.membership
+    assert membership is not None, "the node is running"
+    with (
+        patch.object(survivor.core, "on_frame"),
+        patch.object(membership.join_server, "answer", lambda *_: asyncio.Event().wait()),
+    ):
         await world.machines.add()
-        await until(lambda: survivor.membership is not None and len(survivor.membership.members.node_statuses()) > 3)
+        await until(lambda: N4 in [each.node for each in membership.members.node_statuses()])
         stage.destroy(N2, N3, N4)
         await stage.housekeep()  # the frames in flight are dropped too
+    await stage.recover()
+    plan = await stage.dry_run(N2, N3, N4, only=frozenset())
+    if not plan.done:
+        raise Violation("repairs", f"the recovery never finishes, because its record omits {N4}")
 
 
 async def unknown_majority(stage: Stage) -> None:

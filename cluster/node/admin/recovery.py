@@ -44,7 +44,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "recorded": survey.recorded,
         "starts": [{"shard_id": each.shard, "start": each.start, "reported": each.reported} for each in survey.starts],
         "ceilings": {"replica_id": ceilings.replica, "term": ceilings.term, "version": ceilings.version},
-        "peers": sorted(survey.peers),
+        "peers": sorted(survey.peers | (listed - {survey.node})),
         "agreed": [_continuation_row(each) for each in survey.agreed],
         "other_copies": [_replica_row(replica) for replica in survey.other_copies],
         "codes": [code_hash for code_hash in request.get("codes", ()) if _has_bundle(context, code_hash)],

@@ -414,9 +414,10 @@ class Membership:
             for each in registered.values()
             if each.node not in met and each.node != self._core.node and each.belongs
         ]
+        lost = {node for each in self._core.metadata.current.recoveries for node in each.lost}
         for view in core.members():
             known = registered.get(view.node)
-            if known is None or known.belongs:
+            if known.belongs if known is not None else view.node not in lost:
                 state = State.DEAD if view.node in distrusted else view.state
                 rows.append(NodeStatus(view.node, view.address, view.tags, state, view.generation, known, view.load))
         announced = {each.node: each.client_address for each in access.nodes}

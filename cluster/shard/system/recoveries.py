@@ -77,15 +77,17 @@ def decide(request: Recover, now: ClusterMetadata, now_ms: int) -> ClusterMetada
     lost = tuple([NodeId(node) for node in sorted(set(request.lost))])
     rows = tuple([row.kept() for row in request.shards])
     skipped = VERSIONS_SKIPPED if any(row.shard == SYSTEM_SHARD for row in rows) else 1
+    registered = lost
     if request.version:
         now = _above(now, request)
-        lost = tuple([node for node in lost if registry.find(now.nodes, node) is not None or not now.nodes]) or lost
+        # The recovered registry may predate a lost node. The record still names that node, which completes the recovery.
+        registered = tuple([node for node in lost if registry.find(now.nodes, node) is not None or not now.nodes]) or lost
     kept = Recovery(now_ms, request.by, request.reason, lost, rows, request.dead)
     return replace(
         now,
         version=now.version + skipped,
         members_epoch=now.members_epoch + skipped,
-        nodes=registry.without(now.nodes, lost, now_ms),
+        nodes=registry.without(now.nodes, registered, now_ms),
         shard_map=_moved(now.shard_map, rows, skipped) if now.shard_map is not None else None,
         isolated=_still_there(now.isolated, rows),
         recoveries=(*now.recoveries, kept)[-RECOVERIES_KEPT_MAX:],
