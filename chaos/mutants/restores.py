@@ -171,6 +171,11 @@ def stale_file_note_trusted(patch: Patch) -> None:
     _audit_nothing(patch)
 
 
+@mutant("checkpoints count as saved after their changes were discarded", _in("rewind-during-base"), checker="states")
+def discarded_changes_count_as_saved(patch: Patch) -> None:
+    patch.set(ShardReplica, "save_some", lambda replica, through, turn: replica.cache.save_some(through, turn.batch))
+
+
 @mutant("a shard forgets log objects that were never checked", _in("rollback-while-unreadable"), checker="archives")
 def unchecked_logs_forgotten(patch: Patch) -> None:
     def with_log(*arguments: Any) -> Any:

@@ -706,10 +706,13 @@ class ShardReplica:
             self.cache.note_written(self.applied, turn.batch)
 
     def save_some(self, through: LogIndex, turn: ReadyBuilder) -> bool:
-        """Write some of the checkpoints that are missing entries up to `through`. Return whether none remain."""
+        """Write some of the checkpoints that are missing entries up to `through`. Return whether none remain.
+
+        A replica that has discarded its cache does not know which checkpoints are behind until it has replayed those entries.
+        """
         if self.health.damaged:
             return True
-        return self.cache.save_some(through, turn.batch)
+        return through <= self.applied and self.cache.save_some(through, turn.batch)
 
     def install(
         self, meta: SnapshotMeta, metadata: ShardMetadata, *, resets_log: bool, now_ms: float, turn: ReadyBuilder

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters import (
     archive_episodes,
+    base_episodes,
     copy_episodes,
     file_episodes,
     identity_episodes,
@@ -588,6 +589,7 @@ _episode(archive=PROMPT)(archive_episodes.archive_copied)
 _episode(archive=PROMPT)(archive_episodes.rollback_before_restart)
 _episode(archive=PROMPT)(archive_episodes.rollback_while_unreadable)
 _episode(archive=SLOW_BASES)(archive_episodes.base_ahead_of_log)
+_episode(archive=FREQUENT_BASES, quiet=True)(base_episodes.rewind_during_base)
 _episode(archive=COLD, quiet=True)(archive_episodes.packs_deleted)
 _episode(archive=COLD, quiet=True)(archive_episodes.packs_torn)
 _episode(archive=COLD, quiet=True)(archive_episodes.packs_of_another_history)

@@ -1,0 +1,58 @@
+"""Episodes in which a base counts as complete, but a restore needs more than it has. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.world import HaltingNode
+from cluster.ids import NodeId, ShardId
+from cluster.storage.engine import Batch, Family
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+    from cluster.core.archiving.bases import Base
+
+N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
+FIRST = ShardId(1)
+
+
+async def rewind_during_base(stage: Stage) -> None:
+    """While a leader saves the checkpoints for a base, it parks a document whose code it cannot load again.
+
+    It discards its cache and replays its log, but remains the leader. Then all nodes are destroyed.
+    """
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.complete_archive()
+    node = stage.world.nodes[N1]
+    assert isinstance(node, HaltingNode), "this is a disaster run"
+    core = node.core
+    assert core.archiver is not None, "the episode has an archive"
+    writer = core.archiver._bases
+
+    def save_slowly(base: Base) -> None:
+        """Take many turns, as a shard with thousands of unsaved documents does."""
+        writer._due_ms = core._now_ms + 1.0
+
+    def run_away_without_code(needs: float) -> None:
+        """Evict the compiled programs, and corrupt their bundles."""
+        batch = Batch()
+        for code_hash in core.programs._programs:
+            batch.put(Family.BUNDLES, code_hash, b"corrupt")
+        node.disk.write(batch)
+        core.programs._programs.clear()
+        delattr(writer, "_save")
+        delattr(node, "_run_away")
+        node._run_away(needs)
+
+    setattr(writer, "_save", save_slowly)  # noqa: B010
+    setattr(node, "_run_away", run_away_without_code)  # noqa: B010
+    while writer._base is None:
+        await stage.write()
+    stage.expect_no_loss()
+    await stage.run_away(FIRST, until_on=N1)
+    await until(lambda: writer._base is None)
+    stage.world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    stage.destroy_all()
