@@ -46,6 +46,7 @@ class BaseEnd(Struct, frozen=True, array_like=True):
     packs: the packs that hold the shard's cold documents (`cluster.archive.packs`).
     began_ms: the shard's time when the base was started; 0 before release 0.4. The base contains all commands before this time,
     which may be later than `now_ms` if the shard was idle.
+    codes: the hashes of the bundles that the base needs, for audits; empty before release 0.4.
     """
 
     objects: int
@@ -58,6 +59,7 @@ class BaseEnd(Struct, frozen=True, array_like=True):
     packs: tuple[str, ...] = ()
     lines: tuple[int, ...] = ()
     began_ms: int = 0
+    codes: tuple[bytes, ...] = ()
 
     @property
     def lineage(self) -> Lineage:

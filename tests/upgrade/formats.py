@@ -73,6 +73,7 @@ _SINCE_4 = {
     "Configuration.inherited": "0.4.0: an older leader drops it; the archive may then get a needless gap before the fork",
     "ArchivedItem.archive": "0.4.0: older releases ignore it; a newer leader shelves nothing until they are upgraded",
     "Configuration.loaded": "0.4.0: only set while all survivors have this release",
+    "BaseEnd.codes": "0.4.0: older releases ignore it; without it an audit checks only the code that spaces list",
     "BaseEnd.began_ms": "0.4.0: older releases do not look at it; without it a restore may warn of a cut that is consistent",
     **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),

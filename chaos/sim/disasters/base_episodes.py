@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.traffic import BUNDLE, CLIENT
 from chaos.sim.disasters.world import HaltingNode
+from cluster.archive.names import CODE
 from cluster.ids import NodeId, ShardId
+from cluster.session.operations import Kind, Operation
 from cluster.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
@@ -15,6 +19,9 @@ if TYPE_CHECKING:
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
+SPACE = "relic"
+DEPLOYMENTS = 24
+"""Enough for the system shard to truncate the deployment before them."""
 
 
 async def rewind_during_base(stage: Stage) -> None:
@@ -56,3 +63,28 @@ async def rewind_during_base(stage: Stage) -> None:
     stage.world.archives.exchanged(emptied=False)
     await stage.complete_archive()
     stage.destroy_all()
+
+
+async def old_code_deleted(stage: Stage) -> None:
+    """An idle document has code that its space no longer lists. The nodes restart, and the archive loses all code."""
+    world = stage.world
+    await stage.traffic.deploy_space(SPACE, _version(0))
+    await stage.traffic.insist(Operation(0, Kind.CREATE, SPACE, "idle", CLIENT, "", b"{}"))
+    for number in range(DEPLOYMENTS):
+        await stage.traffic.deploy_space(SPACE, _version(1 + number % 2))
+    await stage.housekeep()
+    world.stores.replace()  # so that no archived entry has a copy of the code, as after retention
+    stage.restart(N1, N2, N3)
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    await stage.ship()
+    stage.restart(N1, N2, N3)
+    store = world.stores.store.of(world.machines.cluster.hex())
+    for name in store.names(CODE):
+        store.delete(name)
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+
+
+def _version(number: int) -> bytes:
+    return replace(BUNDLE, files=tuple((name, text + b"# version %d\n" % number) for name, text in BUNDLE.files)).encode()

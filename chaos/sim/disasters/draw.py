@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from chaos.sim import faults
 from chaos.sim.bounds import Bound
-from chaos.sim.disasters.episodes import EPISODES, SMALL_LOGS
+from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, SMALL_LOGS
 from chaos.sim.disasters.plan import (
     ArchiveExchanged,
     Blow,
@@ -24,6 +24,7 @@ from chaos.sim.disasters.plan import (
     SourceLost,
 )
 from chaos.sim.fault_plan import Theme, draw_faults
+from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import Limits, Scenario, draw_limits, node_names, resized
 from chaos.sim.store import ArchivePlan
@@ -127,7 +128,7 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
     limits = replace(
         resized(scenario.limits, episode.nodes), shards=episode.shards, replication_factor=episode.replication_factor
     )
-    bounds = (ENTRY_BY_ENTRY,) if episode.archive is SMALL_LOGS else ()
+    bounds = (ENTRY_BY_ENTRY,) if episode.archive is SMALL_LOGS else (SHORT_TIMELINES,) if episode.archive is OLD_CODE else ()
     return replace(scenario, limits=limits, faults=(), archive=archive, bounds=bounds, disasters=plan)
 
 

@@ -91,7 +91,7 @@ class Archiver:
         self._lost_packs = LostPacks(cluster, self.downloads)
         self._metadata = NeededMetadata(context.metadata)
         code = self._code = CodeShipper(cluster, bundle, context.programs.missing, self.uploads, self.downloads)
-        self._auditor = Auditor(context, files, self.downloads, self._intact, self._lost)
+        self._auditor = Auditor(context, files, self.downloads, self._intact, self._lost, code.require)
         self._scrubber = Scrubber(context, self.downloads, self._lost)
         self._logs = LogShipper(
             context.node,

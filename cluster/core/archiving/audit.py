@@ -95,6 +95,7 @@ class Auditor:
 
     intact: called with a shard and the archiving progress that an audit confirmed.
     lost: called with a shard when one of its objects is missing.
+    require_code: called with the bundles that an audited base needs.
     trouble: the error of the last request; empty if it succeeded.
     """
 
@@ -105,12 +106,14 @@ class Auditor:
         downloads: Downloads,
         intact: Callable[[ShardReplica, Archived], None],
         lost: Callable[[ShardReplica, float], None],
+        require_code: Callable[[Iterable[bytes]], None],
     ) -> None:
         self._files = files
         self._context = context
         self._downloads = downloads
         self._intact = intact
         self._lost = lost
+        self._require_code = require_code
         self.trouble = ""
         self._shards: dict[ShardId, _Progress] = {}
         """The shards led here, in the order of their next audits."""
@@ -212,7 +215,8 @@ class Auditor:
             self._end(audit, now_ms)
 
     def _follow_end(self, audit: _Audit, base: BaseName, end: BaseEnd) -> bool:
-        """Having read a base's `end` object, check its checkpoint objects and one of its packs."""
+        """Having read a base's `end` object, check its checkpoint objects, its code and one of its packs."""
+        self._require_code(end.codes)
         records = set(map(base.records, range(end.objects)))
         self._ask(audit, Download.listing(base.folder), records.issubset)
         if end.packs and (progress := self._shards.get(base.shard)) is not None:

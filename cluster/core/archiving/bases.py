@@ -357,6 +357,7 @@ class BaseWriter:
                 tuple(sorted(base.packs)),
                 lineage.lines,
                 base.began_ms,
+                tuple(sorted(base.codes)),
             )
             base.on_its_way = 1
             self._due_ms = math.inf

@@ -43,6 +43,10 @@ class CodeShipper:
         self._on_its_way: set[bytes] = set()
         self._lost: set[bytes] | None = None
         """The bundles that the last audit did not find and that have not been uploaded since; None before the first audit."""
+        self._required: set[bytes] = set()
+        """The bundles that audited bases need. A space lists only its recent deployments, so these may be older."""
+        self._names: set[str] = set()
+        """The store's listing in the last audit."""
 
     @property
     def intact(self) -> bool:
@@ -57,18 +61,29 @@ class CodeShipper:
     def start_over(self) -> None:
         """Forget all uploads, because the store now contains a different archive."""
         self._there, self._lost = {SYSTEM_CODE}, None
+        self._required, self._names = set(), set()
+
+    def require(self, codes: Iterable[bytes]) -> None:
+        """Include the bundles of a base in all audits, starting with the last one."""
+        self._required.update(codes)
+        self._ship_lost()
+
+    def _ship_lost(self) -> None:
+        if self._lost is not None:
+            self._lost |= {code_hash for code_hash in self._required - self._there if code_name(code_hash) not in self._names}
+            self.ship(self._lost)
 
     def audit(self, deployed: Set[bytes]) -> None:
-        """List the store's bundles, and upload any deployed or previously acknowledged ones that are missing."""
+        """List the store's bundles, and upload any deployed, required or previously acknowledged ones that are missing."""
         self._downloads.add(Download.listing(CODE), partial(self._listed, (self._there | deployed) - {SYSTEM_CODE}))
 
     def _listed(self, expected: Set[bytes], names: list[str] | Exception, now_ms: float) -> None:
         if not isinstance(names, Exception):
-            listed = set(names)
+            listed = self._names = set(names)
             absent = {code_hash for code_hash in expected if code_name(code_hash) not in listed}
             self._there -= absent
             self._lost = self.at_hand(absent)
-            self.ship(self._lost)
+            self._ship_lost()
 
     def has(self, codes: Set[bytes]) -> bool:
         """Whether all these bundles are archived."""
