@@ -161,7 +161,7 @@ def restored_metadata(
 ) -> ClusterMetadata:
     """Return the initial metadata of the restored cluster, as after a recovery in which only `node` survived.
 
-    has_files: whether the archive has large files.
+    has_files: whether the cluster must look for large files in the archive.
 
     Old nodes are not even recorded as removed, so their names can be reused. They cannot join, because the cluster id differs.
     """

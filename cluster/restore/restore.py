@@ -73,7 +73,7 @@ class Plan:
     metadata: the metadata of the cluster that wrote the archive, including that cluster's shard map.
     pasts: the base and log entries from which each shard is restored, including shards that `shard_map` omits.
     erased: the documents that are omitted because they were erased after the target time.
-    files: whether the archive has large files.
+    files: whether the archive has large files, or is missing some that the operator may copy into it later.
     newest_ms: the time of the newest restored command.
     left_out: the archived commands that are omitted.
     unverified: the reasons why the restored shards may be inconsistent with each other; empty if they are consistent.
@@ -262,8 +262,9 @@ def checked(
     _check_code(plan, lacks)
     if not skip_unreadable:
         refuse_losses(plan, lacks.stubs)
+    has_files = plan.files or FILES in lacks.problems or lacks.files_unarchived > 0
     return dataclasses.replace(
-        plan, lost=frozenset(stub.document for stub in lacks.stubs), unreadable=frozenset(lacks.problems)
+        plan, files=has_files, lost=frozenset(stub.document for stub in lacks.stubs), unreadable=frozenset(lacks.problems)
     )
 
 

@@ -210,8 +210,8 @@ def test_a_restored_cluster_finds_a_file_that_is_copied_to_the_archive_later(mon
     _, store, client = archived()
     hash, _ = hung(client)
     store.run(1_000)
-    again = started_again(store)
     hidden = {name: store.objects.pop(name) for name in names(store, hash)}
+    again = started_again(store)
     shared, node = Shared(again, store), again.nodes["n1"]
     shared.run(15_000)
     assert hash in node.core.files.gone
