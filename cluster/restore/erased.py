@@ -87,12 +87,31 @@ def erased_later(archive: Archive, lines: LogLineages, restored: Sequence[tuple[
     """
     pasts = {shard.shard: past for shard, past in restored}
     oldest = min([past.lineage.line for past in pasts.values()], default=0)
-    later = lost_erasures(archive, lines, lambda note: note.line < oldest or _is_restored(note, pasts.get(note.shard)))
+    inherited = inherited_erasures(lines, restored)
+    later = lost_erasures(
+        archive, lines, lambda note: note.line < oldest or note in inherited or _is_restored(note, pasts.get(note.shard))
+    )
     newest = {hashed: note.line for note, hashed in sorted(later.items(), key=lambda each: each[0].line)}
     of_histories = {note for note, erasure in _logged(lines).items() if erasure.history}
     whole = {hashed for note, hashed in later.items() if note not in of_histories}
     owners = [(shard.start, past.lineage.line) for shard, past in restored]
     return Erased(archive.cluster, newest, owners, len(newest.keys() - whole))
+
+
+def inherited_erasures(lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> dict[ErasedName, Erasure]:
+    """Return the logged erasures whose documents are restored from a later base of a shard that was split off afterward.
+
+    restored: shards in hash order.
+    """
+    found = {}
+    for note, erasure in _logged(lines).items():
+        at = key_hash(*erasure.document)
+        shard, past = restored[bisect_right(restored, at, key=lambda each: each[0].start) - 1]
+        if past.base is not None and shard.start <= at < shard.end:
+            name, end = past.base
+            if name.shard > note.shard and name.point >= note.entry and end.lineage.includes(note.line, note.entry):
+                found[note] = erasure
+    return found
 
 
 def last_history_erasure(entries: Iterable[LogSegment]) -> LogIndex | None:

@@ -4,7 +4,8 @@ The parent's archived log ends before the split, so an orphan contains the effec
 consistent restore undoes such a split, with two exceptions:
 
 - Both parent and child were recovered. The running cluster then lost the same entries and continued without them.
-- The child erased a document's history. The parent's copy still has that history, so the whole document would be omitted.
+- The child erased a document's history, or inherited such an erasure. The parent's copy still has that history, so the whole
+  document would be omitted.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from itertools import pairwise
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Catalog
-from cluster.restore.erased import last_history_erasure
+from cluster.restore.erased import inherited_erasures, last_history_erasure
 from cluster.restore.layout import Layout
 from cluster.restore.restore_source import LogSegment
 from cluster.shardmap.recoveries import Recovery
@@ -40,6 +41,8 @@ def orphans_of(catalog: Catalog, layout: Layout, forks: Forks) -> tuple[set[Shar
         if (parent.shard, lineages[0].fork) in forks and _existed_at_recovery(child.shard, *lineages, forks):
             continue
         has_erased = last_history_erasure(_entries_since_split(catalog, layout, child.shard)) is not None
+        inherited = inherited_erasures(catalog.lines, [(child, layout.pasts[child.shard])]).values()
+        has_erased |= any(each.history and each.entry > layout.pasts[parent.shard].last for each in inherited)
         (needed if has_erased else undone).add(child.shard)
     return undone, needed
 
