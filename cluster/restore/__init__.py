@@ -9,6 +9,7 @@ catalog          an index of each shard's archived bases and entries, and of the
 restore_source   finds the base and the entries from which one shard is restored
 reshipped        interprets a timeline whose archived log ends before its fork
 sources          computes the hash range that each restore source covers
+overlaps         decides which shard owns the hashes that sources of different timelines share
 layout           chooses the shards of a restored cluster, using the recovery planner
 gaps             ends shards before the gaps in their archived logs
 cut              computes the newest consistent cut through the logs of all shards

@@ -109,7 +109,7 @@ def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layo
     undone: set[ShardId] = set()
     while True:
         orphans, needed = orphans_of(catalog, layout, forks)
-        if orphans:
+        if orphans - undone:  # an undone shard remains if its source is not that of its neighbor
             undone |= orphans
             catalog.cuts |= {key: LogIndex(0) for key in catalog.lines if key[0] in orphans}  # this undoes their own splits too
         else:

@@ -19,6 +19,7 @@ from cluster.placement.recovery import plan_without_survivors
 from cluster.restore.catalog import Catalog
 from cluster.restore.layout import choose_sources, starts_of
 from cluster.restore.metadata import SystemDocument
+from cluster.restore.overlaps import Overlaps
 from cluster.restore.restore_source import RestoreSource, earlier_pasts, past_of
 from cluster.restore.sources import ArchivedRanges
 
@@ -79,9 +80,10 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
             for past in [*_earlier(catalog, shard), newest.get(shard)]
             if past is not None and (history := ranges.history(shard, past)) is not None
         }
-        for each in plan_without_survivors(starts, list(pasts)):
-            if each.archived is not None and pasts[each.archived] is not newest.get(each.archived.shard):
-                _end_with(catalog, each.archived.shard, pasts[each.archived])
+        overlaps = Overlaps(each for each in pasts if each.shard in starts)
+        for source in map(overlaps.nearest_source, plan_without_survivors(starts, list(pasts))):
+            if source is not None and pasts[source] is not newest.get(source.shard):
+                _end_with(catalog, source.shard, pasts[source])
 
 
 def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[RestoreSource]:

@@ -10,6 +10,7 @@ history, because no running node knows that child.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
@@ -21,8 +22,9 @@ from cluster.placement.recovery import plan_without_survivors
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.surveys import ArchivedHistory
 from cluster.raft.lineage import UNFORKED
-from cluster.restore.catalog import Catalog
+from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.metadata import SystemDocument
+from cluster.restore.overlaps import Overlaps, has_taken_over
 from cluster.restore.restore_source import RestoreSource, lineage_at
 from cluster.restore.sources import ArchivedRanges
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -47,12 +49,12 @@ class Layout(NamedTuple):
         return [each for each in self.shard_map.shards if each.shard != SYSTEM_SHARD]
 
 
-def arrange(catalog: Catalog, system: SystemDocument, undone: Container[ShardId]) -> Layout:
+def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId]) -> Layout:
     """Return the layout at the catalog's current cuts, without the shards in `undone`. Raises ArchiveDamaged."""
     decided = system.metadata.shard_map
     assert decided is not None, "replay_decisions has found one"
     newest, missing = catalog.pasts()
-    newest = {shard: past for shard, past in newest.items() if shard not in undone}
+    newest = {shard: past for shard, past in newest.items() if not any(shard in each for each in undone)}
     ranges, pasts = choose_sources(catalog, system, newest)
     sources: dict[ShardId, ArchivedHistory] = {}
     shards: list[Shard] = []
@@ -84,7 +86,41 @@ def choose_sources(
     pasts = dict(
         each for shard in newest if shard not in abandoned for each in _without_gap(catalog, ranges, shard, newest[shard])
     )
-    return plan_without_survivors(starts, list(pasts)), pasts
+    orders = plan_without_survivors(starts, list(pasts))
+    if any(each.archived and each.archived.line and each.archived.shard != each.shard for each in orders):
+        # A stale copy (`cluster.restore.overlaps`) must not replace a better one, even one that requires an earlier cut.
+        living = [each for each in pasts if each.shard in starts]
+        earlier = [history for each in living for history, _ in ranges.histories(each.shard, None, earlier=True)]
+        usable, known = Overlaps(living), Overlaps(earlier)
+        orders = [dataclasses.replace(each, archived=usable.nearest_source(each)) for each in orders]
+        orders = [
+            each if known.nearest_source(each) is each.archived else dataclasses.replace(each, archived=None) for each in orders
+        ]
+    return orders, pasts
+
+
+def superseded_shards(archive: Archive, catalog: Catalog, system: SystemDocument) -> set[ShardId]:
+    """Return the shards that were abandoned by a recovery whose record is not archived. Raises ArchiveDamaged.
+
+    They are still in the archived map, but another shard has run the later commands of their documents.
+    """
+    recorded_ms = max([each.at_ms for each in system.metadata.recoveries], default=0)
+    if catalog.highest_line * 1000 <= recorded_ms:
+        return set()
+    layout = arrange(catalog, system)
+    overlaps = Overlaps(layout.sources.values())
+    found = {
+        other.shard
+        for shard, source in layout.sources.items()
+        if source.line * 1000 > recorded_ms
+        for other in overlaps.within(source)
+        if has_taken_over(archive, layout.pasts[shard], other)
+    }
+    try:
+        arrange(catalog, system, found)
+    except ArchiveDamaged:  # they have the only copy of some hashes
+        return set()
+    return found
 
 
 def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, int]:

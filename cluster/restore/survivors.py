@@ -20,6 +20,7 @@ from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.dependencies import Lacks, Load
 from cluster.restore.erased import lost_erasures
 from cluster.restore.fallback import fall_back
+from cluster.restore.overlaps import Overlaps
 from cluster.restore.provenance import Provenance
 from cluster.restore.restore_source import Base, LogSegment, RestoreSource
 from cluster.restore.sources import ArchivedRanges
@@ -77,11 +78,13 @@ class ArchiveSource:
                 history = replace(history, splits=tuple(ranges.splits_in(there)), heals=ranges.heals_in(there))
                 terms = tuple([(each, *span) for each, span in sorted(line.terms.items())])
                 self.histories.append(replace(history, isolations=ranges.isolations_of(shard, number), terms=terms))
-        self._pasts = {
+        pasts = {
             replace(history, last_term=_term_of(archive, past)): past
             for shard in ranges.newest
             for history, past in ranges.histories(shard, newest.get(shard), earlier=True)
         }
+        overlaps = Overlaps(each for each in (*self.histories, *pasts) if each.shard in self._known)
+        self._pasts = {overlaps.without_stale_range(archive, history, past): past for history, past in pasts.items()}
         self.histories += self._pasts
 
     def hidden_entries(self, plan: RecoveryPlan) -> Iterator[Unreadable]:
