@@ -28,6 +28,7 @@ from cluster.raft.lineage import Lineage
 from cluster.restore import catalog, consistency, erased, fallback, restore, restore_source
 from cluster.restore.cut import Cut
 from cluster.restore.metadata import SystemDocument
+from cluster.restore.overlaps import Overlaps
 from cluster.restore.provenance import Provenance
 from cluster.shard.archived import Archived, LogHold
 from cluster.shard.replica import ShardReplica
@@ -63,6 +64,27 @@ def abandoned_line_retained(patch: Patch) -> None:
 @mutant("a restore believes a split that a recovery has overwritten in a gap", _in("overwritten-split"), checker="losses")
 def overwritten_split_restored(patch: Patch) -> None:
     patch.set(restore_source, "_is_refuted", lambda *arguments: False)
+    patch.set(restore, "superseded_shards", lambda *arguments: set())  # it would hide the bug until the recovery is recorded
+
+
+@mutant("a restore prefers a stale range because of its later timeline", _in("stale-range-restored"), checker="losses")
+def stale_range_restored(patch: Patch) -> None:
+    patch.set(Overlaps, "nearest_source", lambda overlaps, order: order.archived)
+
+
+@mutant("a recovery prefers a stale range because of its later timeline", _in("stale-range-recovered"), checker="archives")
+def stale_range_recovered(patch: Patch) -> None:
+    patch.set(Overlaps, "without_stale_range", lambda overlaps, archive, history, past: history)
+
+
+@mutant("a restore trusts a shard map from before a recovery", _in("abandoned-child-in-map"), checker="losses")
+def abandoned_child_restored(patch: Patch) -> None:
+    patch.set(restore, "superseded_shards", lambda *arguments: set())
+
+
+@mutant("a restore overlooks that a child's base includes an erasure", _in("erasure-before-orphan"), checker="losses")
+def inherited_erasure_overlooked(patch: Patch) -> None:
+    patch.set(erased, "inherited_erasures", lambda *arguments: {})
 
 
 @mutant("a restore insists on the newest base although it is damaged", _in("damaged-newest-bases"), checker="archives")

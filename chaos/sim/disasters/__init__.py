@@ -21,6 +21,7 @@ file_episodes.py       episodes in which no running replica references a large f
 identity_episodes.py   episodes in which the archive does not belong to the running cluster
 isolation_episodes.py  episodes in which a command is isolated after the leader has run it
 line_episodes.py       episodes in which nodes are lost while a timeline is only partly archived
+overlap_episodes.py    episodes in which the archived histories of two shards cover the same hashes
 plan_episodes.py       episodes in which a recovery or restore is planned from incomplete information
 range_episodes.py      episodes in which a recovery has two copies of a hash range
 split_episodes.py      episodes in which the archive is missing one side of a split

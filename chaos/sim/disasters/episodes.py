@@ -18,6 +18,7 @@ from chaos.sim.disasters import (
     identity_episodes,
     isolation_episodes,
     line_episodes,
+    overlap_episodes,
     plan_episodes,
     range_episodes,
     split_episodes,
@@ -561,6 +562,10 @@ _episode(archive=PROMPT, uses_archive=False)(split_episodes.erasure_in_abandoned
 _episode(nodes=5, archive=PROMPT)(split_episodes.erasure_shipped_by_child)
 _episode(nodes=5, archive=PROMPT)(split_episodes.parent_without_base)
 _episode(archive=PROMPT)(split_episodes.split_in_continued_log)
+_episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_restored)
+_episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_recovered)
+_episode(archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.erasure_before_orphan)
+_episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True)(overlap_episodes.abandoned_child_in_map)
 
 
 # -- the archive -------------------------------------------------------------------------------------------------------------

@@ -66,6 +66,9 @@ RARER = (
     "damaged_base_not_noticed",
     "oldest_logs_not_audited",
     "abandoned_line_retained",
+    "stale_range_restored",
+    "abandoned_child_restored",
+    "inherited_erasure_overlooked",
 )
 """Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
 BUGS = {mutant.name: mutant for mutant in (*disasters.MUTANTS, *restores.MUTANTS)}
