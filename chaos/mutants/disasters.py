@@ -258,6 +258,12 @@ def history_of_older_copy_ignored(patch: Patch) -> None:
     patch.set(StoredCopy, "has_history_for", lambda *arguments: False)
 
 
+@mutant("a recovery compares command history only within a shard", _in("child-without-history"), checker="losses")
+def history_of_parent_ignored(patch: Patch) -> None:
+    has = StoredCopy.has_history_for
+    patch.set(StoredCopy, "has_history_for", lambda copy, source: copy.replica.shard == source.shard and has(copy, source))
+
+
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")
 def ceded_range_erased(patch: Patch) -> None:
     patch.set(Reserves, "preserve", lambda *arguments: None)

@@ -307,9 +307,11 @@ class Sources:
         ancestors = [each.replica for each in self.copies_at[order.start]]
         order = replace(order, has_replica=self._survives(order.shard) or not all(each.loaded for each in ancestors))
         order = _warned_of_outvoted(order, [each for each in history.heals if each.index > history.point])
-        if order.shard == SYSTEM_SHARD or not self._survives(order.shard):
+        copies = [*self.replicas(order.shard).items()]
+        copies += [(each.node, each.replica) for each in self.copies_at[order.start] if order.shard != SYSTEM_SHARD]
+        nodes = ", ".join(sorted({node for node, replica in copies if not replica.loaded}))
+        if not nodes:
             return order
-        nodes = ", ".join(self.replicas(order.shard))
         return order.warned(f"the command history on {nodes} is deleted: `moot doc log` will begin after entry {history.point}")
 
     def _caution(self, shard: ShardId, chosen: ArchivedHistory, others: Sequence[ArchivedHistory]) -> str:

@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 
 NOWHERE = LogIndex(0)
 """The placeholder for a nonexistent entry, such as the last recovery of a shard that was never recovered."""
@@ -193,9 +193,12 @@ class StoredCopy:
         return replica.line > line and not any(each.at <= source.start for each in replica.splits)
 
     def has_history_for(self, source: Continuation) -> bool:
-        """Return whether this copy has command history that a source of the same shard is missing."""
+        """Return whether this copy has command history that a source for an overlapping range is missing.
+
+        A child continues the indexes of its parent, so their gaps are comparable.
+        """
         replica, (after, last) = self.replica, source.history_gap
-        if replica.shard != source.shard or replica.shard == SYSTEM_SHARD or replica.loaded:
+        if replica.loaded:
             return False
         last = min(last, max(replica.applied, replica.saved))
         own_after, own_last = replica.history_gap

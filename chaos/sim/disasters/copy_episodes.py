@@ -144,6 +144,16 @@ async def second_voter_without_history(stage: Stage) -> None:
     stage.restart(N1)
 
 
+async def child_without_history(stage: Stage) -> None:
+    """A child's only survivor, N4, has no command history yet. N1 has it, in a replica of the parent from before the split."""
+    child = await _miss_split(stage)
+    stage.ignore_history(N4)
+    await stage.move(child, N1, N4)
+    stage.destroy(N2, N3)
+    await _expect_forfeit(stage, child, (N2, N3), "the only command history")
+    stage.restart(N1, N4)
+
+
 def _find_fault(stage: Stage, *, diverged: bool) -> None:
     node, document = stage.world.nodes[N1], DocumentId(SPACE, KEYS[0])
 
@@ -176,6 +186,13 @@ async def _lose_source_beside(stage: Stage, *, diverged: bool) -> None:
     plan = await stage.dry_run(N2, N3, only=frozenset())
     if not any(each.shard == FIRST and N1 in each.forfeited for each in plan.shards):
         raise Violation("losses", f"the copy of shard {FIRST} on {N1} was erased or trusted, although one document is wrong")
+
+
+async def _expect_forfeit(stage: Stage, shard: ShardId, lost: tuple[NodeId, ...], what: str) -> None:
+    """Fail unless the recovery of a shard needs `--give-up` for a copy on N1."""
+    plan = await stage.dry_run(*lost, only=frozenset())
+    if not any(each.shard == shard and N1 in each.forfeited for each in plan.shards):
+        raise Violation("losses", f"the plan does not say that {N1} erases {what} of shard {shard}")
 
 
 async def _miss_split(stage: Stage) -> ShardId:

@@ -23,7 +23,7 @@ from cluster.errors import (
     NothingSurvives,
     QuorumStands,
 )
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import ask_one
 from cluster.overview.isolation import isolate
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
@@ -194,7 +194,7 @@ class DisasterOperator:
 
     def _check_history(self, order: ShardRecovery) -> None:
         """Fail if the plan needs no `--give-up` although it deletes a replica with command history that its source lacks."""
-        if order.shard == SYSTEM_SHARD or order.origin is not Origin.SURVIVOR or order.forfeited:
+        if order.origin is not Origin.SURVIVOR or order.forfeited:
             return
         running = [node.core.replicas for node in self._machines.existing if node.up]
         replicas = {each[order.shard].node: each[order.shard] for each in running if order.shard in each}

@@ -182,6 +182,8 @@ class Survivors:
             configuration = replica.raft.configuration
             is_detached = not configuration.voters or (bool(record.lost) and replica.replica not in members_of(configuration))
             found = dataclasses.replace(surviving(replica), detached=is_detached)
+            if found.history_gap == (0, replica.shard.configured) and self._inherits_history(replica):
+                found = dataclasses.replace(found, history_gap=NO_GAP)
         elif record.replica:
             raise StaleConfiguration(f"{self._node} has not opened its replica of shard {shard} yet")
         elif (salvage := self._lost_logs.salvage(shard)) is not None:
@@ -189,6 +191,14 @@ class Survivors:
         else:
             return None
         return found if found.extent.index or not found.detached else None
+
+    def _inherits_history(self, child: ShardReplica) -> bool:
+        """Whether a local parent is handing over this child's history, and is an only voter, so that no recovery removes it."""
+        return any(
+            leaving.heir.shard == child.id and each.serves and not (leaving.damaged or each.health.damaged)
+            for each in self._replicas.values()
+            if (leaving := each.stored.leaving) is not None and each.raft.configuration.voters == (each.replica,)
+        )
 
     def _detailed(self, found: SurvivingReplica, refused: list[RefusedHeal], *, is_aside: bool) -> SurvivingReplica:
         replica = self._replicas.get(found.shard)

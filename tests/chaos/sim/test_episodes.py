@@ -29,6 +29,7 @@ RARER = (
     "reserve_of_live_shard_overlooked",
     "archive_preferred_to_reserve",
     "history_of_older_copy_ignored",
+    "history_of_parent_ignored",
     "reverted_map_not_corrected",
     "copy_in_parent_overlooked",
     "other_survivors_erased",

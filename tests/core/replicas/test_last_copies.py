@@ -151,6 +151,21 @@ def test_an_older_copy_is_named_if_it_has_history_that_the_source_lacks(applied,
     assert ("n1 has command history that the source on n4 lacks (entries 11 to 20)" in order.caution) == is_named
 
 
+def test_a_copy_of_the_system_shard_is_named_if_it_has_history_that_the_source_lacks():
+    voters = ("n1", "n2", "n3", "n4")
+    older = replace(survey(), replicas=(replace(replica(0, 29, voters, 0), applied=29),))
+    newer = replace(older, node="n4", replicas=(replace(replica(0, 30, voters, 0), history_gap=(0, 20)),))
+    assert plan_recovery([older, newer], LOST).shards[0].forfeited == ("n1",)
+
+
+def test_the_plan_says_that_the_archive_replaces_the_history_in_a_parent_and_in_the_system_shard():
+    voters = ("n1", "n2", "n3")
+    outdated = replace(survey(), replicas=(replica(0, 9, voters, 0), replica(1, 20, voters, HASH_SPACE)))
+    archived = [replace(WHOLE_IN_ARCHIVE[0], shard=0, end=0), replace(WHOLE_IN_ARCHIVE[0], shard=2, start=HALF)]
+    plan = plan_recovery([outdated], LOST, archived=archived)
+    assert [each.shard for each in plan.shards if "the command history on n1 is deleted" in each.caution] == [0, 2]
+
+
 def test_a_later_plan_may_keep_a_lower_index_of_a_child_but_not_of_the_same_log():
     voters = ("n1", "n2", "n3")
     agreed = plan_recovery([survey(replica(1, 200, voters, HASH_SPACE))], LOST)
