@@ -18,6 +18,7 @@ from cluster.core.replicas.failures import ReplicaFailures
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.reserves import Reserves
+from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.survivors import Survivors
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
@@ -262,6 +263,11 @@ def history_of_older_copy_ignored(patch: Patch) -> None:
 def history_of_parent_ignored(patch: Patch) -> None:
     has = StoredCopy.has_history_for
     patch.set(StoredCopy, "has_history_for", lambda copy, source: copy.replica.shard == source.shard and has(copy, source))
+
+
+@mutant("a reserve is erased once the map shows two voters", _in("remote-voter-without-history"), checker="losses")
+def second_voter_trusted(patch: Patch) -> None:
+    patch.set(SecondCopies, "is_confirmed", lambda *arguments: True)
 
 
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")

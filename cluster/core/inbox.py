@@ -33,6 +33,7 @@ from cluster.core.replicas.aborts import Aborts
 from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.snapshot.transfers import NUMBER_MAX, Transfers
 from cluster.documents.state.blob import BLOB_BYTES_MAX, FILE_BYTES_MAX, is_blob_hash
 from cluster.errors import BudgetExceeded, ClusterError, InvalidRequest, RejectedError, StaleRoute
@@ -74,6 +75,8 @@ from cluster.shard.messages.ready import (
     CloseItem,
     CompiledItem,
     CompileRequest,
+    CopyQuery,
+    CopyReply,
     ForwardItem,
     GrantItem,
     InquiryItem,
@@ -156,6 +159,7 @@ class Inbox:
         control: ControlCalls,
         lifecycle: ReplicaLifecycle,
         lost_logs: LostLogs,
+        second_copies: SecondCopies,
         halts: Halts,
         aborts: Aborts,
         transfers: Transfers,
@@ -191,6 +195,8 @@ class Inbox:
             # No check: its numbers are only compared with those of local replicas.
             LossItem: Row(lost_logs.on_loss, NODE, identified=True),
             LostItem: Row(lost_logs.on_lost, NODE, identified=True, check=check_placed),
+            CopyQuery: Row(second_copies.on_query, PEER, identified=True),
+            CopyReply: Row(second_copies.on_reply, PEER, identified=True),
             ReportItem: Row(placement.on_item, NODE, identified=True, check=check_report),
             OrderItem: Row(placement.on_item, NODE, identified=True, check=check_orders),
             ArchivedItem: Row(self._on_archived, NODE, identified=True),

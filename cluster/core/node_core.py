@@ -72,6 +72,7 @@ from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.peer_failures import PeerFailures
 from cluster.core.replicas.quorum_recovery import QuorumRecovery
 from cluster.core.replicas.reserves import Reserves
+from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.splits import SplitExecutor
 from cluster.core.replicas.survivors import Survivors
 from cluster.core.replicas.unquiesce import Unquiescer
@@ -226,7 +227,8 @@ class NodeCore:
         self.placement = PlacementAgent(context, self.changes, self.streams, self.routes.leader, config.placement)
         self._held = HeldReplicas(context, held, aside, open_held, transfers, self._outbox, self.document_streams)
         reserves_aside = ReservesAside(context, files, self._held, copy_shard, read_salvage)
-        reserves = Reserves(context, self._held, reserves_aside)
+        second_copies = SecondCopies(context)
+        reserves = Reserves(context, self._held, reserves_aside, second_copies)
         self._lost_logs = LostLogs(context, self._held, reserves, self.changes, read_salvage, blank=blank)
         self.lagging = LaggingReplicas(context, transfers)
         self.halts = Halts(context)
@@ -270,6 +272,7 @@ class NodeCore:
             control=self.control,
             lifecycle=self._lifecycle,
             lost_logs=self._lost_logs,
+            second_copies=second_copies,
             halts=self.halts,
             aborts=self.aborts,
             transfers=transfers,

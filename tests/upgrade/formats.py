@@ -82,6 +82,7 @@ _SINCE_4 = {
     "Held.halted_at": "0.4.0: likewise",
     **dict.fromkeys(("reserve aside", "agreed plan"), "0.4.0: older releases neither read nor write them"),
     "SHARD_SAVED": "0.4.0: older releases neither read nor write it",
+    **dict.fromkeys(("CopyQuery", "CopyReply"), "0.4.0: only with log semantics 4"),
     **dict.fromkeys(("AbortQuery", "AbortReply", "DocumentCheckpoint.aborted_ms"), "0.4.0: only with log semantics 4"),
     "stuck read": "0.4.0: older releases neither read nor write it",
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",

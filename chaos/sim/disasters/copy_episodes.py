@@ -154,6 +154,27 @@ async def child_without_history(stage: Stage) -> None:
     stage.restart(N1, N4)
 
 
+async def remote_voter_without_history(stage: Stage) -> None:
+    """Like `second_voter_without_history`, but the second voter is N4, and N1 has only its reserve."""
+    node = stage.world.nodes[N1]
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    await stage.write(times=30)
+    await stage.housekeep()
+    await stage.housekeep()  # the log is truncated, so a new replica needs a snapshot
+    stage.destroy(N3)
+    stage.ignore_invitations(N1, FIRST)
+    stage.ignore_history(N4)
+    await stage.try_recovery(N3)
+    await stage.add_voter(FIRST, N4)
+    await stage.housekeep()
+    await stage.housekeep()  # N1 erases the reserves that it does not need
+    if stage.world.nodes[N4].core.replicas[FIRST].stored.lacking and FIRST not in node.core.recovery.reserved:
+        raise Violation("losses", f"{N1} has erased the only second copy of the history of shard {FIRST}")
+    stage.destroy(N2)
+    stage.restart(N1, N4)
+
+
 def _find_fault(stage: Stage, *, diverged: bool) -> None:
     node, document = stage.world.nodes[N1], DocumentId(SPACE, KEYS[0])
 

@@ -202,6 +202,17 @@ class Stage:
                 await self.traffic.move(self._place, shard, leaving, joining)
             await asyncio.sleep(LOOK_S)
 
+    async def add_voter(self, shard: ShardId, name: NodeId) -> None:
+        """Give a shard a voter on this node, and return once the leader's shard map shows it."""
+
+        def step(core: NodeCore, now_ms: float) -> None:
+            with suppress(ClusterError):
+                core.changes.move_step(shard, None, name, now_ms)
+
+        while (leader := await self.leader(shard)).core.router.map.shard(shard).replica_on(name) is None:
+            leader.ask(step)
+            await asyncio.sleep(LOOK_S)
+
     async def move_unreported(self, shard: ShardId, moves: Mapping[NodeId, NodeId]) -> None:
         """Move replicas between nodes, and return before the leader has reported any of the moves to the system shard."""
         reporters = [node.core.placement.map_sync for node in self.world.machines.existing]

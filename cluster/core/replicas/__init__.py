@@ -16,6 +16,7 @@ survivors          describes this node's replicas to a recovery, and rejects a p
 quorum_recovery    makes a replica the only voter of a shard that has permanently lost its quorum
 archived_replicas  loads archived data, or a range of a reserve, into that replica beforehand
 reserves           keeps the replicas that a recovery removed until the shard has a second copy
+second_copies      asks the voters of a shard whether it has such a copy
 aside              moves a reserve to other keys to make way for a new replica, and back
 unapplied          finds the splits that a replica has logged but not applied
 unsurveyed         stops a node that a recovery did not know about, before its replicas are erased

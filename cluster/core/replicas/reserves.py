@@ -13,9 +13,9 @@ If the node is invited to the shard again, the reserve is set aside for the new 
 A recovery also deletes a part of its source, if that predates a split whose child continues from another source. While the
 child has only one copy, the source is first copied aside as a reserve.
 
-Invariant: a reserve is kept until the documents of its range have a second copy: either the shard map shows two voters for all
-of it, or this node's new replica has everything up to the recovery. It is also kept while that replica expects its command
-history. The shard map does not show whether a voter on another node has the history, so the invariant does not cover that case.
+Invariant: a reserve is kept until the documents of its range and their command history have a second copy: either the voters
+confirm that for all of it (`cluster.core.replicas.second_copies`), or this node's new replica has everything up to the
+recovery.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from cluster.core.context import CoreContext
 from cluster.core.node_metadata import Held, Phase
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.held import HeldReplicas, halted_at, is_unsettled
+from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.placement.recovery_sources import skips_terms
@@ -39,7 +40,7 @@ _WHY = "it was removed by a recovery"
 class Reserves:
     """The policy that decides which replicas a node keeps on disk after a recovery removes them, and for how long."""
 
-    def __init__(self, context: CoreContext, held: HeldReplicas, aside: ReservesAside) -> None:
+    def __init__(self, context: CoreContext, held: HeldReplicas, aside: ReservesAside, second_copies: SecondCopies) -> None:
         self._replicas = context.replicas
         self._router = context.router
         self._barred = context.barred
@@ -47,6 +48,7 @@ class Reserves:
         self._turn = context.turn
         self._held = held
         self._aside = aside
+        self._second_copies = second_copies
 
     def keep(self, shard: ShardId, term: Term) -> bool:
         """Turn a running or lost replica that a leader of `term` has removed into a reserve, if one is needed.
@@ -117,24 +119,31 @@ class Reserves:
                 continue  # it may be the second voter
             if each.phase is Phase.ASIDE and (self._is_rebuilt(each.reserve) or self._is_replicated(each.reserve)):
                 self._aside.erase(shard)
+        heirs = [each for was in self._held.reserved for each in self._heirs(was)]
+        self._second_copies.ask(filter(self._has_second_voter, heirs))
 
     def _is_rebuilt(self, reserve: Held) -> bool:
-        """Whether the new local replica has the reserve's whole range, and has applied the recovery."""
+        """Whether the new local replica has the reserve's whole range with its history, and has applied the recovery."""
         replica = self._replicas.get(reserve.shard.shard)
-        if replica is None or is_unsettled(replica) or replica.stored.ahead_of_log:
+        if replica is None or is_unsettled(replica) or replica.stored.lacking is not None:
             return False
         is_recovered = not skips_terms(replica.raft.term_of(replica.raft.last_index), reserve.term)
         is_whole = is_recovered and replica.health.may_lead and replica.cache.interval[1] >= reserve.shard.end
         return is_whole and not any(unapplied_splits(replica))
 
     def _is_replicated(self, reserve: Held) -> bool:
-        """Whether the shard, and every shard split off it since, has a second voter."""
-        known, was = self._router.map, reserve.shard
-        own = known.get(was.shard)
+        """Whether the shard, and every shard split off it since, has a second voter with a complete copy."""
+        own = self._router.map.get(reserve.shard.shard)
         if own is not None and any(place.replica == reserve.lost for place in own.replicas):
             return False  # the map predates the recovery
-        shards = [*known.starting_in(was.start, was.end), *([] if own is None else [own])]
-        return bool(shards) and all(map(self._has_second_voter, shards))
+        shards = self._heirs(reserve.shard)
+        return bool(shards) and all(self._has_second_voter(each) and self._second_copies.is_confirmed(each) for each in shards)
+
+    def _heirs(self, was: Shard) -> list[Shard]:
+        """Return the shards that now have the documents of a reserve."""
+        known = self._router.map
+        own = known.get(was.shard)
+        return [*known.starting_in(was.start, was.end), *([] if own is None else [own])]
 
     def _has_second_voter(self, shard: Shard) -> bool:
         """Whether a shard has several voters.

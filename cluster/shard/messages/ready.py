@@ -114,6 +114,27 @@ class InquiryItem(Struct, frozen=True, array_like=True, tag=16):
     replica: ReplicaId
 
 
+class CopyQuery(Struct, frozen=True, array_like=True, tag=84):
+    """A query in which a node with a reserve asks a voter whether its copy of the shard is complete.
+
+    end: the end of the shard's hash range, according to the sender's shard map.
+    """
+
+    shard: ShardId
+    replica: ReplicaId
+    end: int
+
+
+class CopyReply(Struct, frozen=True, array_like=True, tag=85):
+    """The response to a `CopyQuery`. A replica sends none while it is damaged or still expects data.
+
+    has_history: whether it has the whole command history. If not, it has asked its peers for the rest in vain.
+    """
+
+    query: CopyQuery
+    has_history: bool
+
+
 class LossItem(Struct, frozen=True, array_like=True, tag=22):
     """A node's report of the replicas that it has lost. The node repeats the report until the replicas are replaced.
 
@@ -371,7 +392,7 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
     later: bool = False
 
 
-MemberItem = AbsentItem | InviteItem | RemovedItem | InquiryItem | LossItem | LostItem
+MemberItem = AbsentItem | InviteItem | RemovedItem | InquiryItem | LossItem | LostItem | CopyQuery | CopyReply
 PullItem = SnapshotPull | HistoryPull
 """A pull acknowledges the preceding chunk, so it is sent after the fsync, like Raft's acknowledgments."""
 TransferItem = SnapshotRequest | SnapshotOpening | SnapshotChunk | SnapshotClose | HistoryChunk

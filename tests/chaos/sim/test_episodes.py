@@ -30,6 +30,7 @@ RARER = (
     "archive_preferred_to_reserve",
     "history_of_older_copy_ignored",
     "history_of_parent_ignored",
+    "second_voter_trusted",
     "reverted_map_not_corrected",
     "copy_in_parent_overlooked",
     "other_survivors_erased",

@@ -1,0 +1,70 @@
+"""Asks a shard's voters whether it has two complete copies, which makes a reserve unnecessary.
+
+The shard map cannot answer this, because a new replica votes before it has the command history.
+
+Invariant: a response counts for one housekeeping round only, so a voter that is down confirms nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from cluster.core.context import CoreContext
+from cluster.core.replicas.held import is_unsettled
+from cluster.ids import NodeId
+from cluster.shard.messages.ready import CopyQuery, CopyReply
+from cluster.shardmap.map import Shard
+
+QUERY_SEMANTICS = 4
+"""The log version from which every node understands a `CopyQuery`."""
+
+
+class SecondCopies:
+    """The component that asks voters about their copies on behalf of this node's reserves, and answers such queries."""
+
+    def __init__(self, context: CoreContext) -> None:
+        self._context = context
+        self._replies: dict[tuple[NodeId, CopyQuery], CopyReply | None] = {}
+        """The queries of the current round, with the responses so far."""
+
+    def ask(self, shards: Iterable[Shard]) -> None:
+        """Discard all responses, and query the voters of these shards."""
+        context = self._context
+        self._replies = {each: None for shard in shards for each in _queries(shard)} if self._may_ask else {}
+        for node, query in self._replies:
+            if node == context.node:
+                self._replies[node, query] = self._reply_to(query)
+            elif node in context.connected:
+                context.turn.send_now(node, query)
+
+    def is_confirmed(self, shard: Shard) -> bool:
+        """Whether two voters have the whole history, or no voter can obtain it. True while older releases may be running."""
+        replies = [reply for each in _queries(shard) if (reply := self._replies.get(each)) is not None]
+        complete = sum(each.has_history for each in replies)
+        return not self._may_ask or complete > 1 or (not complete and len(replies) == len(shard.replicas))
+
+    def on_query(self, node: NodeId, item: CopyQuery, now_ms: float) -> None:
+        """Respond if the local replica has all the data that it can get."""
+        if (reply := self._reply_to(item)) is not None:
+            self._context.turn.send_when_durable(node, reply)
+
+    def on_reply(self, node: NodeId, item: CopyReply, now_ms: float) -> None:
+        """Record a voter's response."""
+        if (node, item.query) in self._replies:
+            self._replies[node, item.query] = item
+
+    @property
+    def _may_ask(self) -> bool:
+        return self._context.metadata.semantics >= QUERY_SEMANTICS
+
+    def _reply_to(self, query: CopyQuery) -> CopyReply | None:
+        replica = self._context.replicas.get(query.shard)
+        if replica is None or (replica.replica, replica.cache.interval[1]) != (query.replica, query.end):
+            return None
+        if not replica.raft.configuration.voters or is_unsettled(replica) or replica.stored.expects_history:
+            return None
+        return CopyReply(query, has_history=replica.stored.lacking is None)
+
+
+def _queries(shard: Shard) -> list[tuple[NodeId, CopyQuery]]:
+    return [(place.node, CopyQuery(shard.shard, place.replica, shard.end)) for place in shard.replicas]
