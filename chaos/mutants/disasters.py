@@ -270,6 +270,11 @@ def second_voter_trusted(patch: Patch) -> None:
     patch.set(SecondCopies, "is_confirmed", lambda *arguments: True)
 
 
+@mutant("a parent that has yet to cede a range outranks its child", _in("cession-behind-halt"), checker="losses")
+def ceded_range_in_new_line(patch: Patch) -> None:
+    patch.set(recovery_ranges, "line_at", lambda at, line, splits: line)
+
+
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")
 def ceded_range_erased(patch: Patch) -> None:
     patch.set(Reserves, "preserve", lambda *arguments: None)

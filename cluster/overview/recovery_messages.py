@@ -86,7 +86,7 @@ def _replica(each: Any) -> SurvivingReplica:
         each.silent,
         LogIndex(each.halted_at),
         each.electing,
-        tuple([LoggedSplit(split.at, LogIndex(split.index)) for split in each.splits]),
+        tuple([LoggedSplit(split.at, LogIndex(split.index), split.line) for split in each.splits]),
         LogIndex(each.applied_index),
         tuple([DocumentEntry(entry.document, LogIndex(entry.index)) for entry in each.outvoted]),
         LogIndex(each.saved_index),

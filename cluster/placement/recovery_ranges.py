@@ -30,6 +30,7 @@ from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.recovery_plan import Cession, Origin, ShardRecovery
 from cluster.placement.recovery_sources import Sources
+from cluster.placement.surveys import line_at
 from cluster.shardmap.hashing import HASH_SPACE
 
 
@@ -89,7 +90,9 @@ def _endangered_copies(
             if order is not None and (order.reserve_of, order.source) == (shard, node):
                 continue
             is_deleted = own is not None and (own.origin is Origin.ARCHIVE or node in own.rebuilt)
-            is_newer = chosen is None or (replica.line, start, replica.extent.index) > chosen
+            is_descendant = order is not None and order.log_start > start
+            line = line_at(at, replica.line, replica.splits) if is_descendant else replica.line
+            is_newer = chosen is None or (line, start, replica.extent.index) > chosen
             if is_newer and (is_deleted or (order is not None and order.origin is Origin.NOTHING)):
                 yield child, node, shard
 
@@ -198,7 +201,7 @@ class _Walk:
             return limit
         found = sources.best(shard, at, loads=shard not in self._kept)
         parent = self._planned[self._reaching[-1][0]] if self._reaching else None
-        if parent is not None and (found is None or (found.origin is Origin.ARCHIVE and found.reach <= parent.reach)):
+        if parent is not None and (found is None or (found.origin is Origin.ARCHIVE and not _outranks(found, parent))):
             found = replace(
                 parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
             )
@@ -228,7 +231,8 @@ class _Walk:
         """
         at = found.start
         while (at := _next(self._archived, at)) < end:
-            if any(each.start == at and each.recency > found.recency for each in self._sources.archived_at[at]):
+            line = line_at(at, found.extent.line, found.splits)
+            if any(each.start == at and each.line >= line for each in self._sources.archived_at[at]):
                 return at
         return end
 
@@ -237,6 +241,13 @@ class _Walk:
         for shard, _ in self._reaching:
             cession = Cession(at, child, creates and shard == self._reaching[-1][0])
             self._planned[shard] = replace(self._planned[shard], cessions=(cession, *self._planned[shard].cessions))
+
+
+def _outranks(archived: ShardRecovery, parent: ShardRecovery) -> bool:
+    """Return whether the archive has a newer copy of a range than a survivor that has not split it off yet."""
+    if archived.log_start > parent.log_start:
+        return archived.extent.line >= line_at(archived.start, parent.extent.line, parent.splits)
+    return archived.reach > parent.reach
 
 
 def _next(boundaries: list[int], at: int) -> int:

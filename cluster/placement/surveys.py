@@ -56,10 +56,19 @@ class Continuation:
 
 @dataclass(frozen=True, slots=True)
 class LoggedSplit:
-    """A split in a shard's log: after entry `index`, the log has no commands for the hashes from `at` onward."""
+    """A split in a shard's log: after entry `index`, the log has no commands for the hashes from `at` onward.
+
+    line: the timeline in which these hashes remain, even if the log has forked since. None if it is that of the whole log.
+    """
 
     at: int
     index: LogIndex
+    line: int | None = None
+
+
+def line_at(at: int, line: int, splits: Iterable[LoggedSplit]) -> int:
+    """Return the timeline of one hash in a copy whose log ends in `line` and has these unapplied splits."""
+    return min([line, *[each.line for each in splits if each.at <= at and each.line is not None]])
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,7 +199,7 @@ class StoredCopy:
         if self.start > source.log_start:  # the source is an ancestor, from which a loaded replica may have come
             return replica.has_more_than(source.extent) if replica.loaded else replica.line >= line
         # A descendant has all that its ancestor had of its range, unless a later recovery abandoned the descendant.
-        return replica.line > line and not any(each.at <= source.start for each in replica.splits)
+        return line_at(source.start, replica.line, replica.splits) > line
 
     def has_history_for(self, source: Continuation) -> bool:
         """Return whether this copy has command history that a source for an overlapping range is missing.

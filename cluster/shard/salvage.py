@@ -24,7 +24,7 @@ from cluster.shard.amnesia import Amnesia
 from cluster.shard.archived import Archived
 from cluster.shard.isolations import Isolations
 from cluster.shard.model.document import CheckpointHead, decode_head
-from cluster.shard.model.entries import SPLIT_MARK, decode_entry, decode_split
+from cluster.shard.model.entries import SPLIT_MARK, SplitEntry, decode_entry, decode_split
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence.snapshot import Lacking, ShardMetadata
 from cluster.storage import keys
@@ -59,7 +59,7 @@ class Salvage:
     saved: an upper bound for the checkpoints. No checkpoint includes an entry that is after both this index and the end of the
     log.
     last_index, last_term, configuration: the index, term and Raft configuration at the end of the remaining log.
-    splits: the split point and log index of each split after `applied`.
+    splits: the entry and log index of each split after `applied`.
     damaged_through: the last entry that is deleted from the end of the log, or 0 if none is.
     is_lossless: whether truncating the start of the log removes all corruption, so that the replica keeps its vote and all its
     entries.
@@ -76,7 +76,7 @@ class Salvage:
         self._metadata = msgspec.msgpack.decode(records.metadata() or b"\x90", type=ShardMetadata)
         self.applied = max(log.snapshot.index, records.written_through())
         self._configurations = {log.snapshot.configured: log.snapshot.configuration if log.snapshot.index else first}
-        self.splits: list[tuple[int, LogIndex]] = []
+        self.splits: list[tuple[SplitEntry, LogIndex]] = []
         damaged = self._read(log)
         later = [index for index in damaged if index > self.applied]
         self.last_index = LogIndex(later[0] - 1) if later else max(log.last_index, self.applied)
@@ -104,7 +104,7 @@ class Salvage:
             elif is_reserved([payload]):
                 self._configurations[index] = decode(payload)
             elif payload and payload[0] == SPLIT_MARK:
-                self.splits += [(decode_split(payload).split.at, index)] if index > self.applied else []
+                self.splits += [(decode_split(payload), index)] if index > self.applied else []
             elif payload and index <= self.applied:
                 timed = payload
         if timed:

@@ -5932,19 +5932,23 @@ class LoggedSplit(_message.Message):
 
     AT_FIELD_NUMBER: _builtins.int
     INDEX_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
     at: _builtins.int
     """The first key hash that moves to the new shard."""
     index: _builtins.int
     """A log index after which the log has no commands for the key hashes that move to the new shard."""
+    line: _builtins.int
+    """The timeline in which these key hashes remain, even if the log has begun a later timeline since."""
     def __init__(
         self,
         *,
         at: _builtins.int = ...,
         index: _builtins.int = ...,
+        line: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "index", b"index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "index", b"index", "line", b"line"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

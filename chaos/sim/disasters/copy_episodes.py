@@ -8,9 +8,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.split_episodes import base_of
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
+from cluster.placement.recovery_plan import Origin
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -173,6 +175,38 @@ async def remote_voter_without_history(stage: Stage) -> None:
         raise Violation("losses", f"{N1} has erased the only second copy of the history of shard {FIRST}")
     stage.destroy(N2)
     stage.restart(N1, N4)
+
+
+async def cession_behind_halt(stage: Stage) -> None:
+    """A recovered parent halts before it cedes a range, and loses its log. Only the archive has the child's commands."""
+    world, node = stage.world, stage.world.nodes[N1]
+    await stage.elect(FIRST, N3)
+    await stage.complete_archive()
+    stage.stall_uploads(N1, N2, N3)
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(FIRST, [N1])
+    stage.partition(N1)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.move(child, N1, N4)
+    await stage.elect(child, N4)
+    await base_of(stage, child)
+    await stage.write(stage.keys_in(child))
+    stage.expect_no_loss(stage.keys_in(child))
+    await stage.ship()
+    stage.stall_uploads(N4)
+    stage.destroy(N2, N3)
+    await stage.interrupt_recovery(FIRST, N2, N3)
+    stage.destroy(N4)
+    node.kill(1.0)
+    node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), [keys.shard_meta(FIRST, keys.SHARD_HARD_STATE)])
+    stage.remove_cause(number)
+    node.restart()
+    await until(lambda: node.up)
+    plan = await stage.dry_run(N2, N3, N4, only=frozenset(), archive=True)
+    if not any(each.shard == child and each.origin is Origin.ARCHIVE for each in plan.shards):
+        raise Violation("losses", f"a recovery prefers the parent from before the split to the archive of shard {child}")
+    await stage.try_recovery(N2, N3, N4)
+    stage.resume_uploads(N1)
 
 
 def _find_fault(stage: Stage, *, diverged: bool) -> None:

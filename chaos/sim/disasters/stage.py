@@ -373,11 +373,12 @@ class Stage:
             else:
                 return None
 
-    async def dry_run(self, *lost: NodeId, only: frozenset[ShardId]) -> RecoveryPlan:
-        """Return the plan of `moot shards recover --dry-run`, without an archive."""
+    async def dry_run(self, *lost: NodeId, only: frozenset[ShardId], archive: bool = False) -> RecoveryPlan:
+        """Return the plan of `moot shards recover --dry-run`, with or without `--archive`."""
+        open_archive = (lambda cluster: self.world.stores.archive_of(bytes.fromhex(cluster))) if archive else None
         while True:
             with suppress(NodeAlive):
-                return await Recovery(self.world.machines.places, frozenset(lost), only, None).plan()
+                return await Recovery(self.world.machines.places, frozenset(lost), only, open_archive).plan()
             await asyncio.sleep(RETRY_S)
 
     async def force_recovery(self, *lost: NodeId) -> None:

@@ -165,7 +165,7 @@ class ArchivedReplicas:
             self.write(order, owned, now_ms)
             return pieces[-1][0]
         # After the split, the ancestor's indexes denote other entries than the shard's own.
-        splits = [index for at, index in salvage.splits if at <= order.start]
+        splits = [index for entry, index in salvage.splits if entry.split.at <= order.start]
         last, through = min([salvage.last_index, *splits]), min([continuation.extent.index, *splits])
         try:
             term, runs = salvage.unapplied(last)

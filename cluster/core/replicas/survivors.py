@@ -20,7 +20,7 @@ from cluster.core.node_metadata import Held
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.held import HeldReplicas, halted_at
 from cluster.core.replicas.lost_logs import LostLogs
-from cluster.core.replicas.unapplied import READ_BYTES, unapplied_splits
+from cluster.core.replicas.unapplied import READ_BYTES, logged_split, unapplied_splits
 from cluster.errors import NoReplica, StaleConfiguration, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
 from cluster.placement.surveys import (
@@ -29,7 +29,6 @@ from cluster.placement.surveys import (
     Continuations,
     DocumentEntry,
     Extent,
-    LoggedSplit,
     StoredCopy,
     SurvivingReplica,
 )
@@ -210,7 +209,8 @@ class Survivors:
             return found
         record = self._held.aside[found.shard].reserve if is_aside else self._held.records[found.shard]
         shard, read = record.shard, partial(salvage.records.get, salvage.records.generation)
-        splits = tuple([LoggedSplit(at, index) for at, index in salvage.splits if at > shard.start])
+        lineage = salvage.configuration.lineage
+        splits = tuple([logged_split(entry, index, lineage) for entry, index in salvage.splits if entry.split.at > shard.start])
         return dataclasses.replace(found, splits=splits, outvoted=tuple(self._outvoted(shard, read, refused)))
 
     def _outvoted(self, shard: Shard, read: ReadRecord, refused: list[RefusedHeal]) -> Iterator[DocumentEntry]:

@@ -8,8 +8,9 @@ from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex
 from cluster.placement.surveys import LoggedSplit
 from cluster.raft.core import Raft
+from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
-from cluster.shard.model.entries import SPLIT_MARK, decode_split
+from cluster.shard.model.entries import SPLIT_MARK, SplitEntry, decode_split
 from cluster.shard.replica import ShardReplica
 
 READ_BYTES = 1024 * 1024
@@ -20,8 +21,14 @@ def unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:
     """Yield the values of `SurvivingReplica.splits`. The planner needs all of them, however long the log is."""
     for run in _readable(replica.raft, LogIndex(max(replica.applied, replica.raft.snapshot.index) + 1)):
         for index, payload in enumerate(run.payloads, run.first_index):
-            if payload and payload[0] == SPLIT_MARK and (at := decode_split(payload).split.at) > replica.cache.interval[0]:
-                yield LoggedSplit(at, LogIndex(index))
+            if payload and payload[0] == SPLIT_MARK and (entry := decode_split(payload)).split.at > replica.cache.interval[0]:
+                yield logged_split(entry, LogIndex(index), replica.raft.configuration.lineage)
+
+
+def logged_split(entry: SplitEntry, index: LogIndex, lineage: Lineage) -> LoggedSplit:
+    """Describe a split entry. One without voters drops a range right after a fork, so the range never enters that timeline."""
+    lineage = lineage.until(index)
+    return LoggedSplit(entry.split.at, index, (lineage if entry.configuration.voters else lineage.parent).line)
 
 
 def _readable(raft: Raft, first: LogIndex) -> Iterator[Run]:

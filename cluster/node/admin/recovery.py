@@ -314,7 +314,7 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "silent": replica.silent,
         "halted_at": replica.halted_at,
         "electing": replica.electing,
-        "splits": [{"at": each.at, "index": each.index} for each in replica.splits],
+        "splits": [{"at": each.at, "index": each.index, "line": each.line} for each in replica.splits],
         "applied_index": replica.applied,
         "outvoted": [{"document": each.document, "index": each.index} for each in replica.outvoted],
         "saved_index": replica.saved,
