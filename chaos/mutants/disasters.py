@@ -275,6 +275,11 @@ def ceded_range_in_new_line(patch: Patch) -> None:
     patch.set(recovery_ranges, "line_at", lambda at, line, splits: line)
 
 
+@mutant("a cession of an earlier recovery deletes the last copy", _in("cession-of-last-copy"), checker="losses")
+def earlier_cession_overlooked(patch: Patch) -> None:
+    patch.set(quorum_recovery, "unapplied_splits", lambda replica: ())
+
+
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")
 def ceded_range_erased(patch: Patch) -> None:
     patch.set(Reserves, "preserve", lambda *arguments: None)

@@ -179,7 +179,6 @@ async def remote_voter_without_history(stage: Stage) -> None:
 
 async def cession_behind_halt(stage: Stage) -> None:
     """A recovered parent halts before it cedes a range, and loses its log. Only the archive has the child's commands."""
-    world, node = stage.world, stage.world.nodes[N1]
     await stage.elect(FIRST, N3)
     await stage.complete_archive()
     stage.stall_uploads(N1, N2, N3)
@@ -197,16 +196,30 @@ async def cession_behind_halt(stage: Stage) -> None:
     stage.destroy(N2, N3)
     await stage.interrupt_recovery(FIRST, N2, N3)
     stage.destroy(N4)
-    node.kill(1.0)
-    node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), [keys.shard_meta(FIRST, keys.SHARD_HARD_STATE)])
-    stage.remove_cause(number)
-    node.restart()
-    await until(lambda: node.up)
+    await _lose_halted_log(stage, number)
     plan = await stage.dry_run(N2, N3, N4, only=frozenset(), archive=True)
     if not any(each.shard == child and each.origin is Origin.ARCHIVE for each in plan.shards):
         raise Violation("losses", f"a recovery prefers the parent from before the split to the archive of shard {child}")
     await stage.try_recovery(N2, N3, N4)
     stage.resume_uploads(N1)
+
+
+async def cession_of_last_copy(stage: Stage) -> None:
+    """Like `cession_behind_halt`, without an archive. The child is healthy at the first recovery, so N1 keeps no reserve."""
+    await stage.elect(FIRST, N3)
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.write()
+    stage.expect_no_loss()
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(FIRST, [N1])
+    stage.partition(N1)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    for leaving, joining in ((N1, N4), (N2, N5), (N3, N6)):
+        await stage.move(child, leaving, joining)
+    stage.destroy(N2, N3)
+    await stage.interrupt_recovery(FIRST, N2, N3)
+    stage.destroy(N4, N5, N6)
+    await _lose_halted_log(stage, number)
 
 
 def _find_fault(stage: Stage, *, diverged: bool) -> None:
@@ -248,6 +261,16 @@ async def _expect_forfeit(stage: Stage, shard: ShardId, lost: tuple[NodeId, ...]
     plan = await stage.dry_run(*lost, only=frozenset())
     if not any(each.shard == shard and N1 in each.forfeited for each in plan.shards):
         raise Violation("losses", f"the plan does not say that {N1} erases {what} of shard {shard}")
+
+
+async def _lose_halted_log(stage: Stage, number: int) -> None:
+    """Restart N1 with an unreadable Raft vote, and without the cause of its halt at the command with this number."""
+    world, node = stage.world, stage.world.nodes[N1]
+    node.kill(1.0)
+    node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), [keys.shard_meta(FIRST, keys.SHARD_HARD_STATE)])
+    stage.remove_cause(number)
+    node.restart()
+    await until(lambda: node.up)
 
 
 async def _miss_split(stage: Stage) -> ShardId:

@@ -32,6 +32,7 @@ from cluster.core.replicas.held import HeldReplicas
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.survivors import Survivors, surviving
+from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.errors import (
     InvalidRequest,
     NodeAlive,
@@ -234,6 +235,16 @@ class QuorumRecovery:
         self._held.save(msgspec.structs.replace(record, replica=replica, highest=replica, reserve=False))
         self._held.open_again(shard)
         return True
+
+    def dropped_by(self, order: ShardRecovery) -> list[int]:
+        """Return the first hash of each range that the replica may delete once it is recovered.
+
+        An unapplied cession of an earlier recovery takes effect first, even if this order would keep the range.
+        """
+        dropped = [each.at for each in order.cessions if not each.creates]
+        if order.cessions and (replica := self._replicas.get(order.shard)) is not None:
+            dropped += [each.at for each in unapplied_splits(replica) if each.line != replica.raft.configuration.lineage.line]
+        return dropped
 
     def preserve(self, order: ShardRecovery, end: int, now_ms: float) -> None:
         """Keep a reserve of a replica whose hashes from `end` onward the order deletes. The copy is done once `is_settled`.

@@ -243,7 +243,7 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
     """
     core, recovery = context.core, _own_recovery(context, request)
     await _revive(context, recovery.shard, recovery.vacated)
-    if deleted := [each.at for each in recovery.cessions if not each.creates]:
+    if deleted := core.recovery.dropped_by(recovery):
         await _preserve(context, recovery, min(deleted))
     core.recovery.recover(recovery, context.monotonic_ms())
     context.loop.wake()

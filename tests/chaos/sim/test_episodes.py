@@ -32,6 +32,7 @@ RARER = (
     "history_of_parent_ignored",
     "second_voter_trusted",
     "ceded_range_in_new_line",
+    "earlier_cession_overlooked",
     "reverted_map_not_corrected",
     "copy_in_parent_overlooked",
     "other_survivors_erased",
