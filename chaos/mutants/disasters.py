@@ -24,7 +24,7 @@ from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.overview import findings, recovery, recovery_messages
 from cluster.placement import recovery as planner
-from cluster.placement import recovery_ranges
+from cluster.placement import recovery_omissions, recovery_ranges
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy
@@ -278,6 +278,11 @@ def ceded_range_in_new_line(patch: Patch) -> None:
 @mutant("a cession of an earlier recovery deletes the last copy", _in("cession-of-last-copy"), checker="losses")
 def earlier_cession_overlooked(patch: Patch) -> None:
     patch.set(quorum_recovery, "unapplied_splits", lambda replica: ())
+
+
+@mutant("a plan does not name a reserve that an invitation erases", _in("second-reserve-damaged"), checker="losses")
+def second_reserve_unnamed(patch: Patch) -> None:
+    patch.set(recovery_omissions, "forfeiting_second", lambda order, node, worse: order)
 
 
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")

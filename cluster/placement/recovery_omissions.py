@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.placement.recovery_plan import Origin, ShardRecovery
-from cluster.placement.recovery_sources import Sources, forfeiting, forfeiting_history
+from cluster.placement.recovery_sources import Sources, forfeiting, forfeiting_history, forfeiting_second
 from cluster.placement.surveys import Continuations
 
 
@@ -42,6 +42,10 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
                 by_id[each.shard] = forfeiting(by_id[each.shard], stored.node, stored.replica)
             else:
                 by_id[each.shard] = forfeiting_history(by_id[each.shard], stored.node)
+    for node, better, worse in sources.doubled:
+        order = by_id.get(worse.shard)
+        if order is not None and node not in (order.source, *order.forfeited) and (worse.is_corrupt or better.lacks_history):
+            by_id[order.shard] = forfeiting_second(order, node, worse)
     seen = set()
     for copy in sorted(_copies(sources), key=lambda each: (each.line, each.last), reverse=True):
         order = by_id.get(copy.shard)

@@ -70,6 +70,7 @@ class Sources:
     archived_at: for each hash, the archived histories that cover it and that suffice to rebuild a shard without a survivor.
     line: the timeline that recovered shards start, or 0 to derive it from `wall_ms`.
     copies: every replica on the survivors' disks, whether or not its shard has a quorum.
+    doubled: for each node with two copies of one shard, the better and the worse copy.
     copies_at: for each hash, the elements of `copies` that cover it.
     """
 
@@ -97,6 +98,10 @@ class Sources:
             StoredCopy(survey.node, self.starts.get(each.shard, 0), each)
             for survey in survivors
             for each in (*survey.replicas, *survey.other_copies)
+        ]
+        best = {(survey.node, each.shard): each for survey in survivors for each in survey.replicas}
+        self.doubled = [
+            (survey.node, best[survey.node, each.shard], each) for survey in survivors for each in survey.other_copies
         ]
         self.copies_at = _ByHash([(each.start, each.replica.end, each) for each in self.copies])
         corrupt: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}  # these still vote, although a reserve is the better copy
@@ -394,6 +399,14 @@ def forfeiting_history(order: ShardRecovery, node: NodeId) -> ShardRecovery:
     """Return `order` with a warning that it gives up a copy with command history that its source is missing."""
     after, last = order.history_gap
     return _giving_up(order, node, f"command history that the source on {order.source} lacks (entries {after + 1} to {last})")
+
+
+def forfeiting_second(order: ShardRecovery, node: NodeId, worse: SurvivingReplica) -> ShardRecovery:
+    """Return `order` with a warning that a node erases the worse of its two copies before the source has a second voter."""
+    which = f"is corrupt ({worse.unwell})" if worse.is_corrupt else "is older, but may have more command history"
+    return _giving_up(
+        order, node, f"a second copy up to entry {worse.extent.index} that {which}, and can keep only one reserve"
+    )
 
 
 def _giving_up(order: ShardRecovery, node: NodeId, what: str) -> ShardRecovery:

@@ -222,6 +222,28 @@ async def cession_of_last_copy(stage: Stage) -> None:
     await _lose_halted_log(stage, number)
 
 
+async def second_reserve_damaged(stage: Stage) -> None:
+    """A second recovery removes a corrupt replica from N1, whose reserve from the first is intact but has fewer commands."""
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    await stage.write()
+    await stage.housekeep()  # both learners have received these entries
+    stage.destroy(N3)
+    stage.postpone_release(N1)
+    await stage.try_recovery(N3)
+    await stage.add_voter(FIRST, N1)
+    await stage.add_voter(FIRST, N4)
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    await stage.housekeep()  # both followers have received these entries
+    await stage.demote_followers(FIRST)
+    stage.destroy(N2)
+    _find_fault(stage, diverged=False)
+    await _expect_forfeit(stage, FIRST, (N2, N3), "its newer copy")
+    await stage.try_recovery(N2, N3)
+    stage.restart(N1)
+
+
 def _find_fault(stage: Stage, *, diverged: bool) -> None:
     node, document = stage.world.nodes[N1], DocumentId(SPACE, KEYS[0])
 

@@ -155,6 +155,10 @@ class Stage:
         for name in names:
             setattr(self.world.nodes[name].core._transfers._receiving, "look_after", lambda *_: None)  # noqa: B010
 
+    def postpone_release(self, name: NodeId) -> None:
+        """Make a node keep the reserves that it no longer needs until it restarts."""
+        setattr(self.world.nodes[name].core.recovery._reserves, "release", lambda: None)  # noqa: B010
+
     def remove_cause(self, number: int) -> None:
         """Stop the command with this number from halting replicas."""
         self.world.halts[number] = Halt(frozenset(), crashes=False)

@@ -33,6 +33,7 @@ RARER = (
     "second_voter_trusted",
     "ceded_range_in_new_line",
     "earlier_cession_overlooked",
+    "second_reserve_unnamed",
     "reverted_map_not_corrected",
     "copy_in_parent_overlooked",
     "other_survivors_erased",
