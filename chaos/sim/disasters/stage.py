@@ -27,6 +27,7 @@ from cluster.shard.messages.halts import AbortQuery
 from cluster.shard.messages.ready import HistoryChunk, InviteItem
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
+from cluster.shardmap.map import ShardMap
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
@@ -258,7 +259,19 @@ class Stage:
             replica._halt(ApplyHalted("the code cannot be loaded (asked for by the simulation)"), core._turn)
             core.replica_changed(replica, now_ms)
 
-        self.world.nodes[name].ask(halt)
+        node = self.world.nodes[name]
+        sync, broken = node.core.metadata_sync, node.core.replicas[shard]
+        tell_parts = sync._tell_parts
+
+        def stay_halted(shard_map: ShardMap | None) -> None:
+            """Keep new metadata from ending the halt: the replica would retry, and its code does load."""
+            health = broken.health
+            tell_parts(shard_map)
+            if health.halted:
+                broken.health = health
+
+        setattr(sync, "_tell_parts", stay_halted)  # noqa: B010
+        node.ask(halt)
 
     def _replicas(self, shard: ShardId) -> list[ShardReplica]:
         nodes = [node for node in self.world.machines.existing if node.up and node.name not in self.traffic.avoided]
