@@ -131,6 +131,7 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
     own = registry.find(context.core.metadata.current.nodes, context.core.node)
     if plan.next_shard and own is not None and own.directory:
         # The recovered system shard may predate this node's join. Other such survivors register through this node.
+        # `keep_registered` cannot notice that while this node's metadata, which lists it, has the higher version.
         await context.system_document.send("node", register_message(own))
     answer = await context.system_document.send("recover", plan.record(principal, request["reason"]))
     await context.system_document.wait_for_version(answer["version"])
