@@ -328,8 +328,11 @@ class Recovery:
             fields = record_fields(replace(plan, shards=shards), reason)
             await self._step(next(iter(self._survivors.values())), "RecordRecovery", "the lost nodes are removed", **fields)
             # Recording commits all earlier entries of the system shard, one of which may add a split to the shard map.
-            if shards and _ranges_of(await self._settled_plan(await self._survey(), plan.line)) != _ranges_of(plan):
-                return ()
+            # It may also revert the map to before a split. The child must be listed again before its parent drops the range.
+            if shards:
+                fresh = await self._settled_plan(await self._survey(), plan.line)
+                if _ranges_of(fresh) != _ranges_of(plan) or not set(fresh.unreported) <= set(plan.unreported):
+                    return ()
         await self._recover(shards)
         return shards
 

@@ -114,6 +114,8 @@ def plan_recovery(
     )
     if plan.done and (electing := [each.shard for survey in survivors for each in survey.replicas if each.electing]):
         raise StaleConfiguration(f"shard {min(electing)} has not elected a leader yet")
+    if plan.done:
+        _check_split(sources, continued)
     return plan if sources.ceilings is None else replace(plan, next_shard=next_shard, version=sources.ceilings.version + 1)
 
 
@@ -153,6 +155,14 @@ def _plan_system(
     if found is None:
         raise NothingSurvives("every node with a replica of shard 0 is lost", shards=SYSTEM_SHARD)
     return (found,), None
+
+
+def _check_split(sources: Sources, continued: frozenset[ShardId]) -> None:
+    """Raise StaleConfiguration if a planned shard has no replica yet, and a recovered one is still about to split."""
+    if not all(map(sources.replicas, continued)):
+        for shard in sorted(continued):
+            if any(each.splits and not each.halted_at for each in sources.replicas(shard).values()):
+                raise StaleConfiguration(f"shard {shard} has not applied its split yet")
 
 
 def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId], shard: ShardId) -> None:
