@@ -207,7 +207,6 @@ async def cession_behind_halt(stage: Stage) -> None:
 async def cession_of_last_copy(stage: Stage) -> None:
     """Like `cession_behind_halt`, without an archive. The child is healthy at the first recovery, so N1 keeps no reserve."""
     await stage.elect(FIRST, N3)
-    await stage.elect(SYSTEM_SHARD, N2)
     await stage.write()
     stage.expect_no_loss()
     stage.postpone_rebuilds(N1)
@@ -218,6 +217,8 @@ async def cession_of_last_copy(stage: Stage) -> None:
         await stage.move(child, leaving, joining)
     stage.destroy(N2, N3)
     await stage.interrupt_recovery(FIRST, N2, N3)
+    await stage.housekeep()  # N1 has learned whether it was replaced in shard 0 during its partition
+    await stage.add_voter(SYSTEM_SHARD, N1)
     stage.destroy(N4, N5, N6)
     await _lose_halted_log(stage, number)
 
