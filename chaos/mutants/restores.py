@@ -13,6 +13,7 @@ from cluster.archive import packs
 from cluster.archive.retention import Fork
 from cluster.core.archiving.archiver import Archiver
 from cluster.core.archiving.audit import Auditor
+from cluster.core.archiving.bases import Base
 from cluster.core.archiving.code import CodeShipper
 from cluster.core.archiving.files import FileShipper
 from cluster.core.archiving.identity import ArchiveIdentity
@@ -197,6 +198,12 @@ def stale_file_note_trusted(patch: Patch) -> None:
 @mutant("checkpoints count as saved after their changes were discarded", _in("rewind-during-base"), checker="states")
 def discarded_changes_count_as_saved(patch: Patch) -> None:
     patch.set(ShardReplica, "save_some", lambda replica, through, turn: replica.cache.save_some(through, turn.batch))
+    patch.set(Base, "is_ahead", False)
+
+
+@mutant("a base waits indefinitely for a parked document", _in("parked-during-base"), checker="archives")
+def parked_document_blocks_bases(patch: Patch) -> None:
+    patch.set(Base, "is_ahead", False)
 
 
 @mutant("audits ignore code that only a base references", _in("old-code-deleted"), checker="archives")

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from chaos.checkers.violation import Violation
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import BUNDLE, CLIENT
 from chaos.sim.disasters.world import HaltingNode
 from cluster.archive.names import CODE
 from cluster.ids import NodeId, ShardId
+from cluster.restore.restore import draft_restore
 from cluster.session.operations import Kind, Operation
 from cluster.storage.engine import Batch, Family
 
@@ -18,7 +21,9 @@ if TYPE_CHECKING:
     from cluster.core.archiving.bases import Base
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
-FIRST = ShardId(1)
+FIRST, SECOND = ShardId(1), ShardId(2)
+BLOCKED_S = 13.0
+"""Longer than a base waits for a parked document."""
 SPACE = "relic"
 DEPLOYMENTS = 24
 """Enough for the system shard to truncate the deployment before them."""
@@ -63,6 +68,36 @@ async def rewind_during_base(stage: Stage) -> None:
     stage.world.archives.exchanged(emptied=False)
     await stage.complete_archive()
     stage.destroy_all()
+
+
+async def parked_during_base(stage: Stage) -> None:
+    """A document is parked after a base has begun, and stays parked. Another shard on the same node then needs a base."""
+    world = stage.world
+    await stage.elect(FIRST, N1)
+    await stage.elect(SECOND, N1)
+    await stage.complete_archive()
+    core = world.nodes[N1].core
+    assert core.archiver is not None, "the episode has an archive"
+    writer, archive = core.archiver._bases, world.stores.archive_of(world.machines.cluster)
+
+    def save_slowly(base: Base) -> None:
+        writer._due_ms = core._now_ms + 10.0
+
+    setattr(writer, "_save", save_slowly)  # noqa: B010
+    while writer._base is None:
+        await stage.write(stage.keys_in(FIRST))
+    setattr(core.aborts, "_decide", lambda *_: None)  # noqa: B010 (as while a former leader is down)
+    await stage.run_away(FIRST, until_on=N1)
+    await stage.write(stage.keys_in(FIRST)[1:])
+    world.nodes[N1].ask(lambda core, _: core.replicas[FIRST].save_some(core.replicas[FIRST].applied, core._turn))
+    delattr(writer, "_save")
+    before = draft_restore(archive).pasts[SECOND].point
+    await stage.write([stage.key_in(SECOND)], times=10)
+    await asyncio.sleep(BLOCKED_S)
+    if draft_restore(archive).pasts[SECOND].point == before:
+        raise Violation("archives", "a parked document keeps another shard from getting a base")
+    delattr(core.aborts, "_decide")
+    await stage.write()
 
 
 async def old_code_deleted(stage: Stage) -> None:

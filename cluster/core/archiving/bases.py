@@ -50,6 +50,12 @@ OBJECTS_AT_ONCE_MAX = 2
 DOUBT_PAUSE_MS = 1_000.0
 """The polling interval while a document is suspected of divergence or is being offloaded."""
 
+LOOK_AT_REPLICA_MS = 100.0
+"""The polling interval while the replica is behind its base."""
+
+REPLICA_PATIENCE_MS = 10_000.0
+"""How long a base waits for its replica. A document can stay parked for days, and other shards need bases meanwhile."""
+
 LOOK_FOR_CODE_MS = 200.0
 """The polling interval while a missing bundle is being fetched from a peer."""
 
@@ -83,6 +89,7 @@ class Base:
     on_its_way: the number of objects still in flight.
     complete: whether all checkpoints have been read.
     waiting_ms: when the base began to wait for one of its bundles to be archived.
+    ahead_ms: since when the base has been ahead of its replica; infinite if it is not.
     ended: whether the base's manifest, the object named `end`, has been uploaded.
     logs: the archived log objects with entries after the point.
     pack_check: the progress of verifying the packs; None until the store has listed them.
@@ -110,6 +117,7 @@ class Base:
     on_its_way: int = 0
     complete: bool = False
     waiting_ms: float = math.inf
+    ahead_ms: float = math.inf
     ended: bool = False
     logs: dict[str, None] = field(default_factory=dict)
     pack_check: PackCheck | None = None
@@ -120,6 +128,11 @@ class Base:
         replica = self.replica
         leads = replica.serves and replica.raft.term == self.led_term
         return leads and not replica.cache.doubted and replica.cache.interval == self.interval
+
+    @property
+    def is_ahead(self) -> bool:
+        """Whether the base needs entries that a parked document, or a replica that is replaying its log, has not applied."""
+        return not self.ended and self.replica.settled < self.through
 
 
 class BaseWriter:
@@ -216,7 +229,10 @@ class BaseWriter:
             self.look_at(base.replica, now_ms)
         if self._base is None:
             self._begin_next(now_ms, expired)
+        elif self._base.is_ahead:
+            self._wait_for_replica(self._base, now_ms)
         elif now_ms >= self._due_ms:
+            self._base.ahead_ms = math.inf
             if self._base.ended:
                 self._check_packs(self._base)
             elif not self._base.saved:
@@ -225,6 +241,14 @@ class BaseWriter:
                 self._read_files(self._base, now_ms)
             else:
                 self._read(self._base, now_ms, expired)
+
+    def _wait_for_replica(self, base: Base, now_ms: float) -> None:
+        """Pause a base until its replica has caught up, and abandon it if that takes too long."""
+        self._due_ms = now_ms + LOOK_AT_REPLICA_MS
+        base.ahead_ms = min(base.ahead_ms, now_ms)
+        if now_ms - base.ahead_ms >= REPLICA_PATIENCE_MS:
+            self._give_up(base)
+            self._queue.postpone(base.replica, now_ms, DOUBT_PAUSE_MS)
 
     def _go_on(self) -> None:
         """Continue the current base in the next turn."""
