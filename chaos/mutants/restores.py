@@ -11,6 +11,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode as _in
 from cluster.archive import packs
 from cluster.archive.retention import Fork
+from cluster.core.archiving import archiver as archiving
 from cluster.core.archiving.archiver import Archiver
 from cluster.core.archiving.audit import Auditor
 from cluster.core.archiving.bases import Base
@@ -204,6 +205,11 @@ def discarded_changes_count_as_saved(patch: Patch) -> None:
 @mutant("a base waits indefinitely for a parked document", _in("parked-during-base"), checker="archives")
 def parked_document_blocks_bases(patch: Patch) -> None:
     patch.set(Base, "is_ahead", False)
+
+
+@mutant("files count as archived however late their commands are", _in("file-ahead-of-log"), checker="archives")
+def files_of_late_log_trusted(patch: Patch) -> None:
+    patch.set(archiving, "LATE_MS", math.inf)
 
 
 @mutant("audits ignore code that only a base references", _in("old-code-deleted"), checker="archives")

@@ -311,6 +311,34 @@ async def old_file_named_again(stage: Stage) -> None:
         raise Violation("archives", "retention has deleted a file that a document names")
 
 
+async def file_ahead_of_log(stage: Stage) -> None:
+    """A large file is archived, but the command that references it is delayed until retention has deleted the file."""
+    world, store = stage.world, _store(stage)
+    await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
+    await stage.write()
+    await stage.complete_archive()
+    _delete(stage, BASES)  # so that no log follows the new bases
+    world.archives.exchanged(emptied=True)
+    await stage.complete_archive()
+    stage.stall_uploads(N1, N2, N3, prefix=LOGS)
+    await hang_picture(stage)
+    await until(lambda: bool(store.names(FILES)))
+    await stage.ship()
+    core = (await stage.leader(FIRST)).core
+    hold = core.replicas[FIRST].archive
+    assert core.archiver is not None, "the episode has an archive"
+    assert hold is not None, "the episode has an archive"
+    setattr(core.archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010 (it is one of thousands)
+    hold.since_ms -= 3 * DAY_MS
+    _run_retention_days_later(stage)
+    stage.resume_uploads(N1, N2, N3)
+    await stage.ship()
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    if not verify(world.stores.archive_of(world.machines.cluster)).files:
+        raise Violation("archives", "`moot status` calls the archive complete, but retention has deleted a file that it needs")
+
+
 async def abandoned_base_retained(stage: Stage) -> None:
     """A leader archives a base that includes a command, and is destroyed. The other replicas isolate that command.
 

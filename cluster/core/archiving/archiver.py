@@ -28,7 +28,7 @@ from cluster.core.archiving.code import CodeShipper
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.archiving.downloads import Downloads
 from cluster.core.archiving.fetching import Fetcher
-from cluster.core.archiving.files import FileShipper
+from cluster.core.archiving.files import LATE_MS, FileShipper
 from cluster.core.archiving.history import HistoryShipper
 from cluster.core.archiving.identity import ArchiveIdentity
 from cluster.core.archiving.logs import LogObject, LogShipper
@@ -161,15 +161,17 @@ class Archiver:
 
         The marks describe the log, so they stay.
         """
-        has_files = True
-        with suppress(StorageDamaged):
-            has_files = bool(replica.stored.named_files(b"", 1)[0]) or any(self._files.store.hashes())
-        before = hold.archived
+        before, has_files = hold.archived, self._may_have_files(replica)
         anew = Archived(before.line, marks=before.marks, archive=self.identity.id, files_checked=not has_files)
         # If the log is truncated, entries that this archive has lost cannot be shipped again. They may include erasures.
         gap = before.archive == self.identity.id and (before.gap or replica.raft.snapshot.index > 0)
         self._note(replica, hold, replace(anew, refills=before.refills + 1, gap=gap), math.inf)
         self.files.look_again(replica.id)
+
+    def _may_have_files(self, replica: ShardReplica) -> bool:
+        with suppress(StorageDamaged):
+            return bool(replica.stored.named_files(b"", 1)[0]) or any(self._files.store.hashes())
+        return True
 
     def _lost(self, replica: ShardReplica, now_ms: float) -> None:
         """Start over with a shard because the store lost one of its objects. If the archive id is unknown, wait for the id."""
@@ -404,7 +406,8 @@ class Archiver:
                 continue
             self.gaps += 0 < before.through < part.first - 1
             base, gap = before.base, before.gap
-            if part.first > max(before.through, base) + 1:
+            skips = part.first > max(before.through, base) + 1
+            if skips:
                 # The log in a new archive may start at any index. A new timeline continues its parent's log up to the fork.
                 gap |= bool(before.through or base) or (not before.refills and part.first > replica.archive.fork)
                 base = LogIndex(0)
@@ -414,6 +417,10 @@ class Archiver:
             audited = self._auditor.with_log(before, shipped.name) if has_entries else before
             healed = max(before.healed, shipped.healed.get(part.shard, before.healed))
             archived = replace(audited, through=max(before.through, part.last), base=base, healed=healed, gap=gap)
+            # Retention cannot tell a shard that ships no log from an idle one, so it may have deleted the files of that period.
+            if (skips or now_ms - replica.archive.since_ms >= LATE_MS) and self._may_have_files(replica):
+                archived = replace(archived, base=LogIndex(0), files_checked=False)
+                self.files.look_again(replica.id)
             self._note(replica, replica.archive, archived, shipped.began_ms)
             self.look_at(replica, now_ms)
         self.tell(told)

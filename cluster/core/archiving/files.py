@@ -144,6 +144,7 @@ class FileShipper:
     def look_again(self, shard: ShardId) -> None:
         """Make the next `look_at` scan the shard again, because its files are unverified."""
         self._terms.pop(shard, None)
+        self._checking.discard(shard)
 
     def start_over(self) -> None:
         """Abandon the current upload and rescan all shards, because the store now contains a different archive."""
