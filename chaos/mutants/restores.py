@@ -212,6 +212,11 @@ def files_of_late_log_trusted(patch: Patch) -> None:
     patch.set(archiving, "LATE_MS", math.inf)
 
 
+@mutant("an archive that is used again counts as empty", _in("archive-used-again"), checker="archives")
+def gap_of_earlier_archive_ignored(patch: Patch) -> None:
+    patch.set(Ownership, "ends_before_log", lambda *_: False)
+
+
 @mutant("audits ignore code that only a base references", _in("old-code-deleted"), checker="archives")
 def old_code_not_audited(patch: Patch) -> None:
     patch.set(CodeShipper, "require", lambda *_: None)

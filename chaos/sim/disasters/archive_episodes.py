@@ -67,6 +67,32 @@ async def archive_copied(stage: Stage) -> None:
     stage.destroy_all()
 
 
+async def archive_used_again(stage: Stage) -> None:
+    """The nodes switch to another archive, erase a history, truncate their logs, and return to the first archive."""
+    world, stores = stage.world, stage.world.stores
+    await stage.write()
+    await stage.complete_archive()
+    first = dict(stores.bucket.objects)
+    stores.replace()
+    stage.restart(N1, N2, N3)
+    await stage.erase_history(KEY)
+    erased = (await stage.leader(FIRST)).core.replicas[FIRST].applied
+    while any(world.nodes[name].core.replicas[FIRST].raft.snapshot.index < erased for name in (N1, N2, N3)):
+        await stage.write(times=4)
+        await stage.ship()
+    stores.replace()
+    stores.bucket.objects |= first
+    stage.stall_uploads(N1, N2, N3, prefix=BASES)
+    stage.restart(N1, N2, N3)
+    world.archives.exchanged(emptied=False)
+    until_ms = world.now_ms + NOTICE_MS
+    await stage.let_operator_work(lambda: world.archives.has_gap or world.now_ms >= until_ms)
+    if not world.archives.has_gap:
+        raise Violation("archives", "the archive has missed an erasure, and `moot status` reports no gap")
+    stage.resume_uploads(N1, N2, N3)
+    await stage.complete_archive()
+
+
 async def rollback_before_restart(stage: Stage) -> None:
     """The object store loses its newest objects. The leader uploads another, and the nodes restart before they check the
     archive.

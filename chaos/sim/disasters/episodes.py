@@ -598,6 +598,7 @@ async def archive_emptied(stage: Stage) -> None:
 
 
 _episode(archive=PROMPT)(archive_episodes.archive_copied)
+_episode(archive=PROMPT, quiet=True)(archive_episodes.archive_used_again)
 _episode(archive=PROMPT)(archive_episodes.rollback_before_restart)
 _episode(archive=PROMPT)(archive_episodes.rollback_while_unreadable)
 _episode(archive=SLOW_BASES)(archive_episodes.base_ahead_of_log)

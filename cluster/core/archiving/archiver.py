@@ -163,8 +163,11 @@ class Archiver:
         """
         before, has_files = hold.archived, self._may_have_files(replica)
         anew = Archived(before.line, marks=before.marks, archive=self.identity.id, files_checked=not has_files)
-        # If the log is truncated, entries that this archive has lost cannot be shipped again. They may include erasures.
-        gap = before.archive == self.identity.id and (before.gap or replica.raft.snapshot.index > 0)
+        # If the log is truncated, entries that this archive has lost or missed cannot be shipped. They may include erasures.
+        if before.archive == self.identity.id:
+            gap = before.gap or replica.raft.snapshot.index > 0
+        else:
+            gap = bool(before.archive) and self._ownership.ends_before_log(replica)
         self._note(replica, hold, replace(anew, refills=before.refills + 1, gap=gap), math.inf)
         self.files.look_again(replica.id)
 

@@ -65,6 +65,8 @@ class Ownership:
         """The samples that no local replica has confirmed. Those of other shards are kept, because a replica may move here."""
         self._log_ends: dict[ShardId, LogIndex] = {}
         """The last index of each of those shards when it was first examined after the survey."""
+        self._newest: dict[ShardId, tuple[int, LogIndex]] = {}
+        """The timeline and index of each shard's newest sample."""
         self._unknown: dict[ShardId, str] = {}
         """The sampled shards that this node's metadata does not account for, each with the day of its sample."""
         self._versions = (0, 0)
@@ -102,6 +104,11 @@ class Ownership:
         lacks_sample = any(replica.serves for replica in self._awaited())
         return OTHER_HISTORY if lacks_sample or (self._unknown and self._has_newest_map()) else ""
 
+    def ends_before_log(self, replica: ShardReplica) -> bool:
+        """Whether the survey found entries of a shard, and the replica may have truncated the ones that follow them."""
+        newest, cut = self._newest.get(replica.id), replica.raft.snapshot.index
+        return newest is not None and cut > 0 and newest < (replica.raft.configuration.lineage.line, cut)
+
     def look_at(self, replica: ShardReplica, now_ms: float) -> None:
         """Compare a replica that was opened or has changed with the samples."""
         assert replica.archive is not None, "archiving is on"
@@ -122,6 +129,7 @@ class Ownership:
             self._uploads.end(EARLIER_CLUSTER)
             return
         self._keep_unknown(survey.days)
+        self._newest = dict(sorted((each.shard, (each.lineage.line, each.entry)) for each in survey.samples))
         for sample in survey.samples:
             self._open.setdefault(sample.shard, []).append(sample)
         for replica in list(self._context.replicas.values()):

@@ -24,6 +24,7 @@ RARER = (
     "unwell_survivor_ignored",
     "only_voter_given_up",
     "records_of_source_unread",
+    "gap_of_earlier_archive_ignored",
     "files_of_late_log_trusted",
     "parked_document_blocks_bases",
     "survivor_with_lost_log_erased",
