@@ -282,10 +282,20 @@ class RecoveryPlan:
 
         Higher ranges come first, so that each is split off the shard that owns it in `decided`.
         """
-        replicas = [Placement(ReplicaId(number), node) for number, node in enumerate(self.lost[:MEMBERS_MAX], 1)]
+        lost = [Placement(ReplicaId(number), node) for number, node in enumerate(self.lost[:MEMBERS_MAX], 1)]
+        # A shard that starts empty is configured by entry 1 too, so its leader's report could not correct the map.
+        empty = {
+            each.shard: [Placement(each.replica, each.source)] for each in self.shards if each.replica and not each.last_index
+        }
         starts = [each.start for each in decided.shards]
         return [
-            {"shard": parent.shard, "at": each.start, "child": each.shard, "configured": 1, "replicas": replicas}
+            {
+                "shard": parent.shard,
+                "at": each.start,
+                "child": each.shard,
+                "configured": 1,
+                "replicas": empty.get(each.shard, lost),
+            }
             for each in sorted(self.unreported, key=lambda each: -each.start)
             for parent in [decided.shards[bisect_right(starts, each.start) - 1]]
             if parent.start < each.start < parent.end
