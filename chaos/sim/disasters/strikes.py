@@ -245,6 +245,8 @@ class Strikes:
 
     async def _exchange_archive(self, disaster: ArchiveExchanged) -> None:
         world = self._world
+        if self._machines.destroyed and not _has_system_shard(self._machines.existing, reserves=True):
+            return  # the archive may have the last copy, without which no operator could repair the cluster
         world.archives.exchanging = True
         if disaster.emptied:
             world.stores.bucket.objects.clear()
@@ -277,9 +279,7 @@ class Strikes:
 
         reserves: whether a reserve of the system shard is sufficient.
         """
-        system = [node.core.replicas.get(SYSTEM_SHARD) for node in survivors if node.up]
-        has_system = any(each is not None and each.raft.configuration.voters and not each.health.cause for each in system)
-        has_system |= reserves and any(SYSTEM_SHARD in node.core.recovery.reserved for node in survivors if node.up)
+        has_system = _has_system_shard(survivors, reserves=reserves)
         return self._machines.spares >= 3 and (has_system or self._world.archives.was_complete)
 
 
@@ -300,3 +300,11 @@ async def until(holds: Callable[[], bool], every_s: float = LOOK_S) -> None:
     """Wait until a condition holds."""
     while not holds():  # noqa: ASYNC110 - there is no event to wait for
         await asyncio.sleep(every_s)
+
+
+def _has_system_shard(nodes: list[SimulatedNode], *, reserves: bool) -> bool:
+    """Return whether a running node has a healthy replica of the system shard or, with `reserves`, a reserve of it."""
+    system = [node.core.replicas.get(SYSTEM_SHARD) for node in nodes if node.up]
+    if any(each is not None and each.raft.configuration.voters and not each.health.cause for each in system):
+        return True
+    return reserves and any(SYSTEM_SHARD in node.core.recovery.reserved for node in nodes if node.up)
