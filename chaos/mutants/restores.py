@@ -217,6 +217,11 @@ def gap_of_earlier_archive_ignored(patch: Patch) -> None:
     patch.set(Ownership, "ends_before_log", lambda *_: False)
 
 
+@mutant("files count as archived after a gap that a base covers", _in("file-in-covered-gap"), checker="archives")
+def files_of_covered_gap_trusted(patch: Patch) -> None:
+    patch.set(archiving, "_follows_gap", lambda *_: False)
+
+
 @mutant("audits ignore code that only a base references", _in("old-code-deleted"), checker="archives")
 def old_code_not_audited(patch: Patch) -> None:
     patch.set(CodeShipper, "require", lambda *_: None)

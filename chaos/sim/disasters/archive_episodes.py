@@ -339,24 +339,59 @@ async def old_file_named_again(stage: Stage) -> None:
 
 async def file_ahead_of_log(stage: Stage) -> None:
     """A large file is archived, but the command that references it is delayed until retention has deleted the file."""
-    world, store = stage.world, _store(stage)
+    await _ship_only_file(stage)
+    hold = (await stage.leader(FIRST)).core.replicas[FIRST].archive
+    assert hold is not None, "the episode has an archive"
+    hold.since_ms -= 3 * DAY_MS
+    _run_retention_days_later(stage)
+    await _resume_and_check_file(stage)
+
+
+async def file_in_covered_gap(stage: Stage) -> None:
+    """Like `file_ahead_of_log`, but the command is truncated. After a restart, a base arrives before the log does."""
+    await _ship_only_file(stage)
+    _run_retention_days_later(stage)
+    named = (await stage.leader(FIRST)).core.replicas[FIRST].applied
+    while any(stage.world.nodes[name].core.replicas[FIRST].raft.snapshot.index < named for name in (N1, N2, N3)):
+        await stage.cut_log(FIRST)
+    stage.restart(N1, N2, N3)  # the next leader cannot tell how old the truncated entries were
+    _audit_no_files(stage)
+    await stage.write([KEY])
+    leader = await stage.leader(FIRST)
+    replica = leader.core.replicas[FIRST]
+    hold = replica.archive
+    assert hold is not None, "the episode has an archive"
+    hold.commands_based -= 1_000_000  # a base is due
+    leader.ask(lambda core, now_ms: core.replica_changed(replica, now_ms))
+    await until(lambda: hold.archived.base >= replica.raft.snapshot.index)
+    await _resume_and_check_file(stage)
+
+
+async def _ship_only_file(stage: Stage) -> None:
+    """Make an idle shard reference a large file, and archive the file but not the command."""
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await stage.write()
     await stage.complete_archive()
     _delete(stage, BASES)  # so that no log follows the new bases
-    world.archives.exchanged(emptied=True)
+    stage.world.archives.exchanged(emptied=True)
     await stage.complete_archive()
     stage.stall_uploads(N1, N2, N3, prefix=LOGS)
     await hang_picture(stage)
-    await until(lambda: bool(store.names(FILES)))
+    await until(lambda: bool(_store(stage).names(FILES)))
     await stage.ship()
-    core = (await stage.leader(FIRST)).core
-    hold = core.replicas[FIRST].archive
-    assert core.archiver is not None, "the episode has an archive"
-    assert hold is not None, "the episode has an archive"
-    setattr(core.archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010 (it is one of thousands)
-    hold.since_ms -= 3 * DAY_MS
-    _run_retention_days_later(stage)
+    _audit_no_files(stage)
+
+
+def _audit_no_files(stage: Stage) -> None:
+    """Keep audits from sampling the file until the nodes restart, as if it were one of thousands."""
+    for name in (N1, N2, N3):
+        archiver = stage.world.nodes[name].core.archiver
+        assert archiver is not None, "the episode has an archive"
+        setattr(archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010
+
+
+async def _resume_and_check_file(stage: Stage) -> None:
+    world = stage.world
     stage.resume_uploads(N1, N2, N3)
     await stage.ship()
     world.archives.exchanged(emptied=False)

@@ -20,6 +20,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.archive.logs import LogPart
 from cluster.archive.names import node_name
 from cluster.archive.objects import Download, Upload, seal
 from cluster.core.archiving.audit import Auditor, first_of_days
@@ -407,7 +408,8 @@ class Archiver:
             before = replica.archive.archived
             if part.first > part.last and part.last <= before.through:  # the shard is idle
                 continue
-            self.gaps += 0 < before.through < part.first - 1
+            was_cut = _follows_gap(part, before)
+            self.gaps += was_cut
             base, gap = before.base, before.gap
             skips = part.first > max(before.through, base) + 1
             if skips:
@@ -421,7 +423,7 @@ class Archiver:
             healed = max(before.healed, shipped.healed.get(part.shard, before.healed))
             archived = replace(audited, through=max(before.through, part.last), base=base, healed=healed, gap=gap)
             # Retention cannot tell a shard that ships no log from an idle one, so it may have deleted the files of that period.
-            if (skips or now_ms - replica.archive.since_ms >= LATE_MS) and self._may_have_files(replica):
+            if (skips or was_cut or now_ms - replica.archive.since_ms >= LATE_MS) and self._may_have_files(replica):
                 archived = replace(archived, base=LogIndex(0), files_checked=False)
                 self.files.look_again(replica.id)
             self._note(replica, replica.archive, archived, shipped.began_ms)
@@ -492,6 +494,11 @@ class Archiver:
             hold.commands_based = replica.commands_run
         hold.arrived(archived, replica.applied, at_ms)
         replica.stored.note_archived(archived, self._context.turn.batch)
+
+
+def _follows_gap(part: LogPart, archived: Archived) -> bool:
+    """Whether entries are missing between the archived log and `part`, even if a base already includes them."""
+    return 0 < archived.through < part.first - 1
 
 
 def _has_shipped(replica: ShardReplica) -> bool:

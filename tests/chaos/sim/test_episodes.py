@@ -26,6 +26,7 @@ RARER = (
     "records_of_source_unread",
     "gap_of_earlier_archive_ignored",
     "files_of_late_log_trusted",
+    "files_of_covered_gap_trusted",
     "parked_document_blocks_bases",
     "survivor_with_lost_log_erased",
     "halted_survivor_erased",
