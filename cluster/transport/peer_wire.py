@@ -37,7 +37,7 @@ PROTOCOL_VERSION_MAX: Final = 4
 
 Version 2 (release 0.2) adds compressed frames, and the channels `join` and `access` of the system document.
 Version 3 (release 0.3) adds bundle format 3, and the commands that need `LIMITS_PROTOCOL_VERSION`.
-Version 4 (release 0.4) adds no messages. It identifies the nodes that can run code deployed by that release.
+Version 4 (release 0.4) adds queries about halts, aborts and copies, and identifies the nodes that can run that release's code.
 """
 HELLO_BYTES_MAX: Final = 4096
 """The largest frame that a peer may send before its Hello is accepted."""
