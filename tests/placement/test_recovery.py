@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import NothingSurvives
+from cluster.errors import NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
@@ -186,3 +186,19 @@ def test_a_plan_names_the_archive_of_a_child_that_a_recovered_parent_has_yet_to_
     child = lost_child([unsplit("a", 7, line=1, recovered=6, splits=splits)], [archived])
     assert child.origin is Origin.PARENT
     assert ("the archive has entries up to 50" in child.caution) == bool(splits)
+
+
+def test_a_recovery_is_not_done_while_a_child_that_the_map_has_lost_waits_for_its_split() -> None:
+    node, lost = NodeId("a"), frozenset(LOST)
+    found = replace(survey(node, ONE_SPLIT, 0, 0, [PARENT], (node,)), barred=lost, removed=lost)
+    system, parent = found.replicas
+
+    def plan(**changes: Any) -> RecoveryPlan:
+        replicas = replace(system, voters=(node,)), replace(parent, **changes)
+        return plan_recovery([replace(found, replicas=replicas)], lost, continued=frozenset({PARENT, CHILD}))
+
+    splits = (LoggedSplit(MIDDLE, LogIndex(1)),)
+    with pytest.raises(StaleConfiguration, match="has not applied its split"):
+        plan(splits=splits)
+    assert plan().done
+    assert plan(splits=splits, halted_at=1).done  # waiting would not end the halt
