@@ -42,9 +42,9 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
                 by_id[each.shard] = forfeiting(by_id[each.shard], stored.node, stored.replica)
             else:
                 by_id[each.shard] = forfeiting_history(by_id[each.shard], stored.node)
-    for node, better, worse in sources.doubled:
+    for node, worse in sources.doubled:  # even if both seem intact, because corruption may be found after the plan
         order = by_id.get(worse.shard)
-        if order is not None and node not in (order.source, *order.forfeited) and (worse.is_corrupt or better.lacks_history):
+        if order is not None and node not in (order.source, *order.forfeited):
             by_id[order.shard] = forfeiting_second(order, node, worse)
     seen = set()
     for copy in sorted(_copies(sources), key=lambda each: (each.line, each.last), reverse=True):

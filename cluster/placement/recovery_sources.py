@@ -70,7 +70,7 @@ class Sources:
     archived_at: for each hash, the archived histories that cover it and that suffice to rebuild a shard without a survivor.
     line: the timeline that recovered shards start, or 0 to derive it from `wall_ms`.
     copies: every replica on the survivors' disks, whether or not its shard has a quorum.
-    doubled: for each node with two copies of one shard, the better and the worse copy.
+    doubled: each node with two copies of one shard, and the worse of them.
     copies_at: for each hash, the elements of `copies` that cover it.
     """
 
@@ -99,10 +99,7 @@ class Sources:
             for survey in survivors
             for each in (*survey.replicas, *survey.other_copies)
         ]
-        best = {(survey.node, each.shard): each for survey in survivors for each in survey.replicas}
-        self.doubled = [
-            (survey.node, best[survey.node, each.shard], each) for survey in survivors for each in survey.other_copies
-        ]
+        self.doubled = [(survey.node, each) for survey in survivors for each in survey.other_copies]
         self.copies_at = _ByHash([(each.start, each.replica.end, each) for each in self.copies])
         corrupt: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}  # these still vote, although a reserve is the better copy
         for each in self.copies:
@@ -403,7 +400,7 @@ def forfeiting_history(order: ShardRecovery, node: NodeId) -> ShardRecovery:
 
 def forfeiting_second(order: ShardRecovery, node: NodeId, worse: SurvivingReplica) -> ShardRecovery:
     """Return `order` with a warning that a node erases the worse of its two copies before the source has a second voter."""
-    which = f"is corrupt ({worse.unwell})" if worse.is_corrupt else "is older, but may have more command history"
+    which = f"is corrupt ({worse.unwell})" if worse.is_corrupt else "may have data that is missing or corrupt in the first"
     return _giving_up(
         order, node, f"a second copy up to entry {worse.extent.index} that {which}, and can keep only one reserve"
     )

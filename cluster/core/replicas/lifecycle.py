@@ -161,7 +161,7 @@ class ReplicaLifecycle:
             return False
         if shard in self._held.lost:  # the invitation may be the first sign of the recovery
             self._reserves.keep(shard, item.term)
-        # After two recoveries, the earlier reserve may be the better one. The plan has named the other if it may have more.
+        # After two recoveries, the earlier reserve may be the better one. The plan has named the other.
         if shard not in self._held.reserves or self._survivors.prefers_aside(shard):
             return False
         # The earlier reserve would be overwritten. If a split-off shard still depends on it, the invitation has to wait.
