@@ -10,8 +10,8 @@ marked as damaged: no recovery continues from it, and one that would delete it n
 
 If the node is invited to the shard again, the reserve is set aside for the new replica (`cluster.core.replicas.aside`).
 
-A recovery also deletes a part of its source, if that predates a split whose child continues from another source. While the
-child has only one copy, the source is first copied aside as a reserve.
+A recovery also deletes a part of its source, if that predates a split whose child continues from another source. The source
+is first copied aside as a reserve, even if the child is healthy: a halt can delay the deletion until the child is lost.
 
 Invariant: a reserve is kept until the documents of its range and their command history have a second copy: either the voters
 confirm that for all of it (`cluster.core.replicas.second_copies`), or this node's new replica has everything up to the
@@ -19,6 +19,8 @@ recovery.
 """
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -79,14 +81,14 @@ class Reserves:
     def preserve(self, shard: ShardId, end: int, term: Term) -> None:
         """Start copying a replica aside before a recovery in `term` deletes its hashes from `end` onward.
 
-        Does nothing if those hashes have two copies elsewhere, or if the copy exists already.
+        Does nothing if other replicas on this node have those hashes, or if the copy exists already.
         """
         record, replica = self._held.records[shard], self._replicas[shard]
         raft, copied = replica.raft, self._aside.salvage(shard)
         is_faulty = replica.health.damaged or replica.health.diverged
         if not raft.configuration.voters or (is_faulty and copied is not None):  # a faulty copy displaces no earlier one
             return
-        if self._is_spare(end, record.shard.end) or self.is_aside_needed(shard, record.shard.end):
+        if self._all_in(end, record.shard.end, self._is_local) or self.is_aside_needed(shard, record.shard.end):
             return
         log_end = raft.term_of(raft.last_index), raft.last_index
         if not isinstance(copied, Salvage) or (copied.last_term, copied.last_index) != log_end:
@@ -96,17 +98,23 @@ class Reserves:
     def is_aside_needed(self, shard: ShardId, end: int) -> bool:
         """Return whether the reserve that is set aside has hashes from `end` onward that lack a second copy."""
         aside = self._held.aside.get(shard)
-        return aside is not None and not self._is_spare(end, aside.reserve.shard.end)
+        return aside is not None and not self._all_in(end, aside.reserve.shard.end, self._is_spare)
 
-    def _is_spare(self, start: int, end: int) -> bool:
-        """Return whether every shard in a split-off range has a second voter, or is served by this node."""
+    def _all_in(self, start: int, end: int, holds: Callable[[Shard], bool]) -> bool:
+        """Return whether the map has the shards of a split-off range, and a condition holds for all of them."""
         shards = self._router.map.starting_in(start, end)
         is_mapped = bool(shards) and shards[0].start == start
-        return start >= end or (is_mapped and all(self._has_second_voter(each) or self._is_local(each) for each in shards))
+        return start >= end or (is_mapped and all(map(holds, shards)))
+
+    def _is_spare(self, shard: Shard) -> bool:
+        return self._is_local(shard) or self._has_second_copy(shard)
+
+    def _has_second_copy(self, shard: Shard) -> bool:
+        return self._has_second_voter(shard) and self._second_copies.is_confirmed(shard)
 
     def _is_local(self, shard: Shard) -> bool:
         replica = self._replicas.get(shard.shard)
-        return replica is not None and replica.serves and not is_unsettled(replica)
+        return replica is not None and replica.serves and not (is_unsettled(replica) or replica.stored.expects_history)
 
     def release(self) -> None:
         """Erase the reserves that are no longer needed. Called in each housekeeping round."""
@@ -137,7 +145,7 @@ class Reserves:
         if own is not None and any(place.replica == reserve.lost for place in own.replicas):
             return False  # the map predates the recovery
         shards = self._heirs(reserve.shard)
-        return bool(shards) and all(self._has_second_voter(each) and self._second_copies.is_confirmed(each) for each in shards)
+        return bool(shards) and all(map(self._has_second_copy, shards))
 
     def _heirs(self, was: Shard) -> list[Shard]:
         """Return the shards that now have the documents of a reserve."""
