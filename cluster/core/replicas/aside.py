@@ -91,6 +91,10 @@ class ReservesAside:
         self._liveness.accept(shard)
         self._begin(replace(self._held.aside[shard], phase=Phase.RETURNING))
 
+    def is_moving(self, shard: ShardId) -> bool:
+        """Whether a copy in either direction is in progress."""
+        return shard in self._moving
+
     def is_returning(self, shard: ShardId) -> bool:
         """Whether a reserve is being copied back to the shard's keys, in which case no replica may be created."""
         return shard in self._moving and self._held.aside[shard].phase is Phase.RETURNING

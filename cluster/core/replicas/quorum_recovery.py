@@ -51,7 +51,7 @@ from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.replica import ShardReplica
-from cluster.shard.salvage import Salvage
+from cluster.shard.salvage import Salvage, Unsalvageable
 from cluster.shardmap.map import Split
 
 NOBODY = ReplicaId(0)
@@ -255,6 +255,19 @@ class QuorumRecovery:
         if replica is not None and replica.replica != order.replica and end < replica.cache.interval[1]:
             self.lost_members(replica, order.vacated, now_ms)
             self._reserves.preserve(order.shard, end, order.term)
+
+    def set_aside_corrupt(self, order: ShardRecovery) -> None:
+        """Start to set aside a stopped copy that cannot be revived, so that it outlasts an interrupted load of a base."""
+        shard = order.shard
+        if self._barred and shard not in self._held.aside and isinstance(self._lost_logs.salvage(shard), Unsalvageable):
+            if shard in self._held.lost:
+                self._reserves.keep(shard, order.term)
+            if shard in self._held.reserves:
+                self._aside.set_aside(shard)
+
+    def is_moving(self, shard: ShardId) -> bool:
+        """Whether a reserve of this shard is being set aside or moved back."""
+        return self._aside.is_moving(shard)
 
     def is_needed(self, shard: ShardId) -> bool:
         """Whether only a recovery can replace the lost replica of this shard."""

@@ -163,6 +163,7 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
     if request["first"]:
         await _revive(context, order.shard, order.vacated)  # the old state is kept until the base is complete
         await _preserve(context, order, order.end)
+        await _set_aside_corrupt(context, order)
         try:
             core.archived_replicas.begin(order, continuation, context.monotonic_ms())
         finally:
@@ -223,6 +224,14 @@ async def _preserve(context: AdminContext, order: ShardRecovery, end: int) -> No
     if not recovery.is_settled:
         await make_durable(context)
         await wait_until(lambda: recovery.is_settled)
+
+
+async def _set_aside_corrupt(context: AdminContext, order: ShardRecovery) -> None:
+    recovery = context.core.recovery
+    recovery.set_aside_corrupt(order)
+    if recovery.is_moving(order.shard):
+        await make_durable(context)
+        await wait_until(lambda: not recovery.is_moving(order.shard))
 
 
 def _own_recovery(context: AdminContext, request: Row) -> ShardRecovery:
