@@ -21,13 +21,13 @@ from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.survivors import Survivors
 from cluster.errors import ApplyHalted, LossIncomplete
-from cluster.ids import LogIndex, ReplicaId, ShardId, Term
+from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.overview import findings, recovery, recovery_messages
 from cluster.placement import recovery as planner
 from cluster.placement import recovery_omissions, recovery_ranges
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
-from cluster.placement.surveys import Continuations, StoredCopy
+from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
 from cluster.restore.survivors import ArchiveSource
 from cluster.shard import applying
 from cluster.shard.apply import heals
@@ -278,11 +278,35 @@ def ceded_range_in_new_line(patch: Patch) -> None:
 @mutant("a cession of an earlier recovery deletes the last copy", _in("cession-of-last-copy"), checker="losses")
 def earlier_cession_overlooked(patch: Patch) -> None:
     patch.set(quorum_recovery, "unapplied_splits", lambda replica: ())
+    patch.set(Reserves, "_is_local", Reserves._has_second_voter)  # otherwise the first recovery keeps a reserve
 
 
 @mutant("a plan does not name a reserve that an invitation erases", _in("second-reserve-damaged"), checker="losses")
 def second_reserve_unnamed(patch: Patch) -> None:
     patch.set(recovery_omissions, "forfeiting_second", lambda order, node, worse: order)
+
+
+@mutant("a plan names a second reserve only for known corruption", _in("second-reserve-damaged-later"), checker="losses")
+def second_reserve_trusted(patch: Patch) -> None:
+    def forfeiting(order: ShardRecovery, node: NodeId, worse: SurvivingReplica) -> Any:
+        return before(order, node, worse) if worse.is_corrupt else order
+
+    before = patch.set(recovery_omissions, "forfeiting_second", forfeiting)
+
+
+@mutant("a survivor keeps no reserve of a range whose shard has two voters", _in("cession-after-resuming"), checker="losses")
+def voters_of_child_trusted(patch: Patch) -> None:
+    patch.set(Reserves, "_is_local", Reserves._has_second_voter)
+
+
+@mutant("a survivor deletes ceded history that has only one other copy", _in("cession-of-last-history"), checker="losses")
+def ceded_history_erased(patch: Patch) -> None:
+    patch.set(Reserves, "_is_local", Reserves._has_second_voter)
+
+
+@mutant("a corrupt reserve is erased before a base is loaded", _in("base-over-corrupt-reserve"), checker="losses")
+def corrupt_reserve_erased_early(patch: Patch) -> None:
+    patch.set(quorum_recovery.QuorumRecovery, "set_aside_corrupt", lambda recovery, order: None)
 
 
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")

@@ -205,7 +205,69 @@ async def cession_behind_halt(stage: Stage) -> None:
 
 
 async def cession_of_last_copy(stage: Stage) -> None:
-    """Like `cession_behind_halt`, without an archive. The child is healthy at the first recovery, so N1 keeps no reserve."""
+    """Like `cession_behind_halt`, without an archive. The child is healthy at the first recovery."""
+    number = await _lose_child_before_cession(stage)
+    await _lose_halted_log(stage, number)
+
+
+async def second_reserve_damaged(stage: Stage) -> None:
+    """A second recovery removes a corrupt replica from N1, whose reserve from the first is intact but has fewer commands."""
+    await _lose_source_beside_two_copies(stage)
+    _find_fault(stage, diverged=False)
+    await _expect_forfeit(stage, FIRST, (N2, N3), "its newer copy")
+    await stage.try_recovery(N2, N3)
+    stage.restart(N1)
+
+
+async def second_reserve_damaged_later(stage: Stage) -> None:
+    """Like `second_reserve_damaged`, but N1 finds the corruption only after the plan is made."""
+    await _lose_source_beside_two_copies(stage)
+    plan = await stage.dry_run(N2, N3, only=frozenset())
+    _find_fault(stage, diverged=False)
+    if not any(each.shard == FIRST and N1 in (each.source, *each.forfeited) for each in plan.shards):
+        raise Violation("losses", f"the plan does not say that {N1} erases one of its copies of shard {FIRST}")
+    await stage.try_recovery(N2, N3)
+    stage.restart(N1)
+
+
+async def cession_after_resuming(stage: Stage) -> None:
+    """Like `cession_of_last_copy`, but the parent keeps its log, so it resumes and cedes the range without a recovery."""
+    stage.remove_cause(await _lose_child_before_cession(stage))
+    stage.restart(N1)
+    await stage.housekeep()
+
+
+async def cession_of_last_history(stage: Stage) -> None:
+    """N1 cedes a range to a child that has its quorum, but only one surviving voter with the command history."""
+    child = await _miss_split(stage)
+    await stage.move(child, N1, N4)
+    await stage.elect(child, N4)
+    await stage.demote_followers(child)
+    for joining in (N5, N6):
+        stage.ignore_history(joining)
+        await stage.add_voter(child, joining)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    voters = [stage.world.nodes[name].core.replicas[child] for name in (N4, N5, N6)]
+    if sum(each.stored.lacking is None for each in voters) < 2 and FIRST not in stage.world.nodes[N1].core.recovery.reserved:
+        raise Violation("losses", f"{N1} has erased the history of shard {child}, which has no second copy")
+    stage.restart(N4, N5, N6)
+
+
+async def base_over_corrupt_reserve(stage: Stage) -> None:
+    """The only copy on a node is a reserve with one corrupt document. The recovery stops as it starts to load a base there."""
+    node = stage.world.nodes[N1]
+    await stage.complete_archive()
+    await _lose_source_beside(stage, diverged=False)
+    command = stage.world.loop.begin(stage.try_recovery(N2, N3))
+    await until(lambda: FIRST in node.core.replicas, every_s=0.0002)
+    command.cancel()
+    if not node.core.replicas[FIRST].raft.configuration.voters and FIRST not in node.core.recovery.reserved:
+        raise Violation("losses", f"{N1} has erased its copy of shard {FIRST} before the base is durable")
+
+
+async def _lose_child_before_cession(stage: Stage) -> int:
+    """Recover a parent that has halted on N1 before a split, then destroy its child. Return the halting command's number."""
     await stage.elect(FIRST, N3)
     await stage.write()
     stage.expect_no_loss()
@@ -220,11 +282,11 @@ async def cession_of_last_copy(stage: Stage) -> None:
     await stage.housekeep()  # N1 has learned whether it was replaced in shard 0 during its partition
     await stage.add_voter(SYSTEM_SHARD, N1)
     stage.destroy(N4, N5, N6)
-    await _lose_halted_log(stage, number)
+    return number
 
 
-async def second_reserve_damaged(stage: Stage) -> None:
-    """A second recovery removes a corrupt replica from N1, whose reserve from the first is intact but has fewer commands."""
+async def _lose_source_beside_two_copies(stage: Stage) -> None:
+    """Destroy the source of a recovery while N1 has both its reserve and a new replica."""
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
     await stage.write()
@@ -239,10 +301,6 @@ async def second_reserve_damaged(stage: Stage) -> None:
     await stage.housekeep()  # both followers have received these entries
     await stage.demote_followers(FIRST)
     stage.destroy(N2)
-    _find_fault(stage, diverged=False)
-    await _expect_forfeit(stage, FIRST, (N2, N3), "its newer copy")
-    await stage.try_recovery(N2, N3)
-    stage.restart(N1)
 
 
 def _find_fault(stage: Stage, *, diverged: bool) -> None:
