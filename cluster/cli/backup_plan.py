@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 _LEFT_OUT = {
     True: "a consistent restore leaves out what `restore --latest` would include",
-    False: "no restore includes these commands, because the split that created their shard is missing from the archive",
+    False: "no restore includes these commands, because a split or recovery of their shard is only partly archived",
 }
 
 

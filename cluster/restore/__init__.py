@@ -15,6 +15,7 @@ gaps             ends shards before the gaps in their archived logs
 cut              computes the newest consistent cut through the logs of all shards
 orphans          handles shards whose split is missing from the archive
 consistency      ends a restore at the consistent cut, and reports the omitted entries
+omissions        audits a finished plan for archived commands that it omits without saying so
 metadata         replays the system shard, and adapts the cluster metadata to a single node
 abandoned        finds the objects that an unsafe isolation has invalidated
 erased           keeps erased documents out of a restore

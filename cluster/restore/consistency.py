@@ -93,7 +93,7 @@ def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: C
 def newest_restored_ms(archive: Archive, past: RestoreSource) -> int:
     """Return the time of the newest entry or base in a restore source, or 0. Raises ArchiveDamaged."""
     for segment in reversed(past.entries):
-        if times := [entry_time_ms(payload) for _, payload in _commands_of(archive, segment)]:
+        if times := [entry_time_ms(payload) for _, payload in commands_of(archive, segment)]:
             return times[-1]
     return 0 if past.base is None else past.base.end.now_ms
 
@@ -167,7 +167,7 @@ def _log_of(shard: Shard, past: RestoreSource, trail: Trail) -> Log:
     return Log(shard.shard, shard.start, past.lineage, trail.entries, trail.floor, trail.last)
 
 
-def _commands_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex, bytes]]:
+def commands_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex, bytes]]:
     """Yield the index and payload of each entry that has commands."""
     for run in archive.entries(segment):
         for index, payload in enumerate(run.payloads, run.first_index):
@@ -176,7 +176,7 @@ def _commands_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogInd
 
 
 def _causes_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex, list[Cause]]]:
-    return ((index, causes_in(payload)) for index, payload in _commands_of(archive, segment))
+    return ((index, causes_in(payload)) for index, payload in commands_of(archive, segment))
 
 
 # -- the report --------------------------------------------------------------------------------------------------------------
@@ -225,7 +225,7 @@ def _count_commands(archive: Archive, entries: Iterable[LogSegment]) -> tuple[in
     """Return the number of commands in these entries and the time of the first, which is 0 if there are none."""
     commands, since_ms = 0, 0
     for segment in entries:
-        for _, payload in _commands_of(archive, segment):
+        for _, payload in commands_of(archive, segment):
             entry = decode_entry(payload)
             commands, since_ms = commands + len(entry.commands), since_ms or entry.now_ms
     return commands, since_ms
