@@ -31,6 +31,8 @@ class LogPart(Struct, frozen=True, array_like=True):
 
     recovered, lines: the shard's lineage, as in its Raft configuration. Replay needs the lineage, because documents enter a new
     epoch wherever a new timeline begins.
+    inherited: the index up to which the timeline is known to equal its parent; None in an empty part, or if the
+    timeline has no number.
     """
 
     shard: ShardId
@@ -38,6 +40,7 @@ class LogPart(Struct, frozen=True, array_like=True):
     first: LogIndex
     last: LogIndex
     lines: tuple[int, ...] = ()
+    inherited: LogIndex | None = None
 
     @property
     def lineage(self) -> Lineage:
@@ -53,9 +56,9 @@ class LogPart(Struct, frozen=True, array_like=True):
 Piece = tuple[LogPart, list[Run]]
 
 
-def part_of(shard: ShardId, lineage: Lineage, first: LogIndex, last: LogIndex) -> LogPart:
+def part_of(shard: ShardId, lineage: Lineage, first: LogIndex, last: LogIndex, inherited: LogIndex | None = None) -> LogPart:
     """Build the header for a range of entries."""
-    return LogPart(shard, lineage.forks, first, last, lineage.lines)
+    return LogPart(shard, lineage.forks, first, last, lineage.lines, inherited if lineage.lines else None)
 
 
 def encode_log(cluster: str, semantics: int, pieces: list[Piece]) -> bytes:

@@ -132,7 +132,8 @@ class Recovery:
         if self._open_archive is not None:
             check_objections(objections)
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
-            self._source = ArchiveSource(self._open_archive(status.cluster_id), starts)
+            replicas = [each for survey in surveys for each in survey.replicas]
+            self._source = ArchiveSource(self._open_archive(status.cluster_id), starts, replicas)
             # This must precede planning, whose errors may advise discarding a survivor in favor of the archive.
             await self._check_provenance(self._source.provenance, surveys)
         plan, source = await self._settled_plan(surveys), self._source

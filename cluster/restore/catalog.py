@@ -407,6 +407,8 @@ def _note_missing(names: list[str], catalog: Catalog) -> None:
     for (*writer, before, _), (*other, number, name) in pairwise(numbered):
         if writer == other and number > before + 1:
             catalog.problems[name] = f"{name} follows sequence number {before}: the log objects in between are missing"
+        elif writer != other and writer[0] == other[0] and number > 1:
+            catalog.problems[name] = f"{name} follows a restart of its node: the log objects in between are missing"
 
 
 def _day_of(name: str) -> str:
@@ -490,6 +492,7 @@ def _complete(body: bytes, cluster: str, base: BaseName, names: set[str]) -> Bas
 def _note_log(catalog: Catalog, name: str, pieces: list[Piece]) -> None:
     for part, runs in pieces:
         line = catalog.lines.add(part.shard, part.lineage)
+        line.inherited = line.inherited if part.inherited is None else part.inherited
         time_ms = _time_ms(runs)
         causes = newest([cause for run in runs for payload in run.payloads for cause in causes_in(payload)])
         erasures = tuple([each for run in runs for each in erasures_in(run)])

@@ -25,7 +25,7 @@ from cluster.raft.lineage import UNFORKED
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps, has_taken_over
-from cluster.restore.restore_source import RestoreSource, lineage_at
+from cluster.restore.restore_source import Base, RestoreSource, lineage_at, older_pasts
 from cluster.restore.sources import ArchivedRanges
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import MapState, Shard
@@ -102,25 +102,48 @@ def choose_sources(
 def superseded_shards(archive: Archive, catalog: Catalog, system: SystemDocument) -> set[ShardId]:
     """Return the shards that were abandoned by a recovery whose record is not archived. Raises ArchiveDamaged.
 
-    They are still in the archived map, but another shard has run the later commands of their documents.
+    They are still in the archived map, but another shard has run the later commands of their documents. The record of a
+    later recovery does not rule this out, because that recovery may have continued from the outdated map. Bases that hide
+    those commands are excluded from the catalog.
     """
-    recorded_ms = max([each.at_ms for each in system.metadata.recoveries], default=0)
-    if catalog.highest_line * 1000 <= recorded_ms:
+    if not catalog.highest_line:
         return set()
     layout = arrange(catalog, system)
+    if narrowed := list(_narrowed_bases(archive, catalog, system, layout)):
+        for base in narrowed:
+            catalog.exclude(base)
+        layout = arrange(catalog, system)
     overlaps = Overlaps(layout.sources.values())
     found = {
         other.shard
         for shard, source in layout.sources.items()
-        if source.line * 1000 > recorded_ms
+        if layout.pasts[shard].lineage.lines or not system.metadata.recoveries  # counted timelines are not comparable
         for other in overlaps.within(source)
         if has_taken_over(archive, layout.pasts[shard], other)
     }
     try:
         arrange(catalog, system, found)
-    except ArchiveDamaged:  # they have the only copy of some hashes
+    except ArchiveDamaged:  # they have the only copy of some hashes; `cluster.restore.omissions` reports the loss
         return set()
     return found
+
+
+def _narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocument, layout: Layout) -> Iterator[Base]:
+    """Yield the bases that hide a takeover, because a second recovery has given the range back to the abandoned shard.
+
+    Until that shard's new timeline is archived, only an older base and the entries after it have the range's later commands.
+    """
+    ranges, overlaps = ArchivedRanges(catalog, system.ranges), Overlaps(layout.sources.values())
+    for shard, source in layout.sources.items():
+        past = layout.pasts[shard]
+        newer = [past.base]
+        for older in older_pasts(catalog.lines, catalog.divisions, past) if len(past.lineage.forks) > 1 else ():
+            history = ranges.history(source.shard, older)
+            beyond = [] if history is None else [each for each in overlaps.within(history) if each.start >= source.end]
+            if any(has_taken_over(archive, older, each) for each in beyond):
+                yield from filter(None, newer)
+                break
+            newer.append(older.base)
 
 
 def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, int]:

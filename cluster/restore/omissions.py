@@ -57,10 +57,12 @@ class _Audit:
 
     def _doubtful(self, shard: ShardId) -> Iterator[LogSegment]:
         """Yield the segments that must be read. Entries before a fork are copies from an earlier timeline."""
-        for line in self._catalog.lines.of(shard).values():
+        lines = self._catalog.lines.of(shard)
+        for number, line in lines.items():
+            may_be_wider = number > 0 and (self._has_overlaps or number < max(lines))  # than the restored shard
             for segment in entries_after([each for chain in line.chains() for each in chain], line.lineage.fork):
                 is_whole = _includes(self._pasts.get(shard), segment.line, segment.last)
-                if segment.time_ms and (not is_whole or (segment.line and self._has_overlaps)):
+                if segment.time_ms and (not is_whole or may_be_wider):
                     yield segment
                 if segment.time_ms > self._catalog.at_ms:
                     break

@@ -11,7 +11,7 @@ archived shard map may predate the recovery. Only a base or a command of the new
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from itertools import chain
 
@@ -46,6 +46,17 @@ class Overlaps:
             return order.archived
         nearer = [each for each in self.within(order.archived) if each.start < order.start and order.end <= each.end]
         return max(nearer, key=lambda each: (each.start, each.recency), default=order.archived)
+
+
+def successors_of(archive: Archive, pasts: Mapping[ArchivedHistory, RestoreSource]) -> dict[ArchivedHistory, ArchivedHistory]:
+    """Return, for each history that another shard has taken over, the newest one that did. Raises ArchiveDamaged."""
+    overlaps = Overlaps(pasts)
+    return {
+        other: history
+        for history in sorted(pasts, key=lambda each: each.recency)
+        for other in overlaps.within(history)
+        if has_taken_over(archive, pasts[history], other)
+    }
 
 
 def has_taken_over(archive: Archive, past: RestoreSource, other: ArchivedHistory) -> bool:

@@ -33,7 +33,7 @@ from cluster.raft.lineage import restored_line
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive, Catalog, read_catalog, reset_cuts, sound
-from cluster.restore.consistency import LeftOut, end_at_cut, end_at_latest, newest_restored_ms
+from cluster.restore.consistency import LeftOut, commands_of, end_at_cut, end_at_latest, newest_restored_ms
 from cluster.restore.dependencies import Lacks, Load, documents_of, find_lacks, listed_files
 from cluster.restore.erased import Erased, erased_later, without
 from cluster.restore.fallback import exclude_damaged, fall_back
@@ -41,14 +41,15 @@ from cluster.restore.gaps import end_before_lone_bases, end_ranges_before_gaps, 
 from cluster.restore.layout import arrange, superseded_shards
 from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_metadata
 from cluster.restore.omissions import unreported
-from cluster.restore.restore_source import LogSegment, RestoreSource, older_pasts, past_of
+from cluster.restore.orphans import recorded_forks
+from cluster.restore.restore_source import LogSegment, RestoreSource, entries_after, older_pasts, past_of
 from cluster.restore.stubs import Stub
 from cluster.restore.unreadable import Unreadable, hidden_from_restore
 from cluster.shard.apply.shelving import whole_record
 from cluster.shard.isolations import IsolationNote, LoggedIsolation, logged_in, store_note
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record, waiting_of
-from cluster.shard.model.entries import FirstRow, decode_row, encode_row
+from cluster.shard.model.entries import FirstRow, decode_row, encode_row, entry_time_ms
 from cluster.shard.persistence.snapshot import ShardMetadata
 from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import MapState, Shard
@@ -201,6 +202,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     for recovery in () if newest is None else newest.recoveries:
         for row in recovery.shards if recovery.at_ms > catalog.at_ms else ():
             catalog.note_later_recovery(row.shard, row.last_index)
+    _note_unrecorded_recoveries(archive, catalog, newest)
     if before_gaps:
         end_system_before_gap(catalog)
     pasts, missing = catalog.pasts()
@@ -227,6 +229,18 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
         newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
     hidden = hidden_from_restore(catalog, pasts)
     return Plan(catalog, system, metadata, shard_map, pasts, erased, files, newest_ms, left_out, ending.unverified, hidden)
+
+
+def _note_unrecorded_recoveries(archive: Archive, catalog: Catalog, newest: ClusterMetadata | None) -> None:
+    """Date the recoveries whose records are not archived by their timeline numbers, unless an earlier command refutes that."""
+    recorded = recorded_forks(() if newest is None else newest.recoveries)
+    for (shard, number), line in sorted(catalog.lines.items()):
+        fork = line.lineage.fork
+        if number * 1000 > catalog.at_ms and (shard, fork) not in recorded:
+            own = entries_after(sorted(line.segments), fork)
+            times = (entry_time_ms(payload) for segment in own for _, payload in commands_of(archive, segment))
+            if next(times, math.inf) > catalog.at_ms:
+                catalog.note_later_recovery(shard, LogIndex(fork - 1))
 
 
 def checked(

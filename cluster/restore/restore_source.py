@@ -117,6 +117,7 @@ class LogLineage:
     newest_ms: the time of the newest entry or base.
     terms: the first and last archived index of each term.
     excluded: the bases from which the shard must not be restored.
+    inherited: see `LogPart`.
     """
 
     lineage: Lineage
@@ -125,6 +126,7 @@ class LogLineage:
     newest_ms: int = 0
     terms: dict[Term, tuple[LogIndex, LogIndex]] = field(default_factory=dict)
     excluded: set[BaseName] = field(default_factory=set)
+    inherited: LogIndex | None = None
 
     @property
     def sources(self) -> list[Base]:
@@ -429,7 +431,7 @@ def _walk_back(
         division = next((each for each in origins(divisions, owner, lineage) if each.at >= until), None)
         if division is not None:
             owner, lineage, interval = division.shard, division.lineage, interval or division.interval
-        elif is_inherited(lineage, until):
+        elif is_inherited(lineage, until) and not _may_differ(line, lines.get((owner, lineage.parent.line)), until):
             lineage = lineage.parent
         else:
             yield [], [each for each in sorted(passed) if _is_shared(lines, history, walked, each)]
@@ -448,6 +450,18 @@ def _is_shared(lines: LogLineages, history: Lineage, entries: Iterable[LogSegmen
     ]
     agrees = term is not None and any(lines[each.shard, each.line].term_of(index) == term for each in again)
     return agrees and history.until(index).line == name.line
+
+
+def _may_differ(line: LogLineage, parent: LogLineage | None, index: LogIndex) -> bool:
+    """Whether an entry before a fork may be an uncommitted one of the survivor, where the parent timeline has another.
+
+    The logs are equal up to `index` if both have entries of one term at or after it, because one leader wrote those.
+    """
+    if line.inherited is None or not line.inherited < index < line.lineage.fork:
+        return False
+    return parent is None or not any(
+        term in parent.terms and min(last, parent.terms[term][1]) >= index for term, (_, last) in line.terms.items()
+    )
 
 
 def is_inherited(lineage: Lineage, index: LogIndex) -> bool:

@@ -14,16 +14,16 @@ from cluster.archive.names import ERASED
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import UNKNOWN_TERM, ArchivedHistory
+from cluster.placement.surveys import UNKNOWN_TERM, ArchivedHistory, SurvivingReplica
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.dependencies import Lacks, Load
 from cluster.restore.erased import lost_erasures
 from cluster.restore.fallback import fall_back
-from cluster.restore.overlaps import Overlaps
+from cluster.restore.overlaps import Overlaps, successors_of
 from cluster.restore.provenance import Provenance
 from cluster.restore.restore_source import Base, LogSegment, RestoreSource
-from cluster.restore.sources import ArchivedRanges
+from cluster.restore.sources import NEVER, ArchivedRanges
 from cluster.restore.unreadable import Unreadable, hiding_objects
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
@@ -31,6 +31,7 @@ from cluster.storage.keys import document_of
 
 PORTION_BYTES = 1024 * 1024
 """The maximum size of the entries or checkpoints in one request to a node, unless a single one is larger."""
+_LOST_SINCE = "the archived commands since then will be lost"
 _CREATIONS = (CommandKind.CREATE, CommandKind.FORK)
 
 
@@ -40,12 +41,13 @@ class ArchiveSource:
     The constructor reads the archive's catalog, and raises ArchiveDamaged if an object changes while it is being read.
 
     starts: the first hash of each shard that the survivors know.
+    replicas: the surviving replicas. They reveal a stale range even if the archive has nothing of their shards.
     histories: the candidates to recover from. They are the newest entries of every timeline, and every usable base together
     with the entries after it.
     problems, highest_line: see `Catalog`.
     """
 
-    def __init__(self, archive: Archive, starts: Mapping[ShardId, int]) -> None:
+    def __init__(self, archive: Archive, starts: Mapping[ShardId, int], replicas: Iterable[SurvivingReplica] = ()) -> None:
         self.archive = archive
         # A survivor that was offline, or a shard that was idle, needs objects from older days.
         self._catalog = catalog = read_catalog(archive, whole=True)
@@ -53,6 +55,13 @@ class ArchiveSource:
         self.highest_line = catalog.highest_line
         self.provenance = Provenance(archive, catalog)
         self._known = frozenset(starts)
+        self._surviving = [
+            ArchivedHistory(
+                each.shard, starts[each.shard], each.end, each.line, NEVER, each.last_term, each.last_index, 0, complete=False
+            )
+            for each in replicas
+            if each.shard in starts
+        ]
         ends = dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
         known = {shard: (start, ends[start]) for shard, start in starts.items()}
         self._ranges = ArchivedRanges(catalog, _widened(archive, catalog, known))
@@ -83,9 +92,20 @@ class ArchiveSource:
             for shard in ranges.newest
             for history, past in ranges.histories(shard, newest.get(shard), earlier=True)
         }
-        overlaps = Overlaps(each for each in (*self.histories, *pasts) if each.shard in self._known)
+        overlaps = Overlaps(each for each in (*self.histories, *pasts, *self._surviving) if each.shard in self._known)
         self._pasts = {overlaps.without_stale_range(archive, history, past): past for history, past in pasts.items()}
-        self.histories += self._pasts
+        self._successors = successors_of(archive, self._pasts)
+        self.histories += [each for each in self._pasts if not self._is_replaced(each)]
+
+    def _is_replaced(self, history: ArchivedHistory) -> bool:
+        """Whether a recovery abandoned a history, and later timelines cover its range. An outdated map may still list it."""
+        if history not in self._successors:
+            return False
+        successor = self._successors[history]
+        reached = successor.end
+        for start, end in sorted((each.start, each.end) for each in self._pasts if each.line >= successor.line):
+            reached = max(reached, end) if start <= reached else reached
+        return reached >= history.end
 
     def hidden_entries(self, plan: RecoveryPlan) -> Iterator[Unreadable]:
         """Yield, for each shard of a plan, an unreadable object that may prevent it from keeping later entries."""
@@ -108,6 +128,7 @@ class ArchiveSource:
         """Return the plan with a warning about each archived shard that has entries but no known hash range.
 
         The parent of such a shard is unknown, so the warning is added to every planned shard that is not in a later timeline.
+        A shard that the plan revives after a recovery abandoned it gets a warning too.
         """
         placed = self._known.union(each.shard for each in self.histories)
         shards = list(plan.shards)
@@ -118,6 +139,10 @@ class ArchiveSource:
                     f"the archive has entries of shard {shard} up to {last}, which may belong to this range and will be lost"
                 )
                 shards = [each.warned(caution) if each.end and each.kept[0] <= number else each for each in shards]
+        successors = {history.shard: successor for history, successor in self._successors.items()}
+        for place, order in enumerate(shards):
+            if (later := successors.get(order.shard)) is not None and order.kept[0] < later.line:
+                shards[place] = order.warned(f"an earlier recovery gave this range to shard {later.shard}: {_LOST_SINCE}")
         return replace(plan, shards=tuple(shards))
 
     def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:

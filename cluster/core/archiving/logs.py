@@ -201,11 +201,11 @@ class LogShipper:
             return
         self._bytes += sum([len(payload) for run in runs for payload in run.payloads])
         if begun is None:
-            lineage = self._replicas[shard].raft.configuration.lineage
-            self._pieces.append((part_of(shard, lineage, runs[0].first_index, runs[-1].last_index), runs))
+            now = self._replicas[shard].raft.configuration
+            self._pieces.append((part_of(shard, now.lineage, runs[0].first_index, runs[-1].last_index, now.inherited), runs))
         else:
             part, before = begun
-            self._pieces[-1] = (part_of(shard, part.lineage, part.first, runs[-1].last_index), before + runs)
+            self._pieces[-1] = (part_of(shard, part.lineage, part.first, runs[-1].last_index, part.inherited), before + runs)
 
     def _entries(self, replica: ShardReplica | None, begun: Piece | None) -> list[Run]:
         """Read a shard's next unarchived entries. Raises StorageDamaged.
@@ -221,7 +221,8 @@ class LogShipper:
             return []
         if begun is not None and (first != after + 1 or begun[0].lineage != replica.raft.configuration.lineage):
             return []
-        return list(map(replica.isolations.for_archive, replica.raft.entries(first, replica.settled, READ_BYTES)))
+        runs = _with_cessions(replica, replica.raft.entries(first, replica.settled, READ_BYTES))
+        return list(map(replica.isolations.for_archive, runs))
 
     def _tell_of_cut(self, shard: ShardId) -> None:
         """Add an empty part if all unarchived entries were truncated, because no later entry may follow to reveal the gap."""
@@ -285,6 +286,26 @@ class LogShipper:
         self._on_its_way = self._hurried = False
         self._arrived(shipped, now_ms)
         self.deadline_ms = max(now_ms, next_ms if self.behind else self._called_ms + ROLL_CALL_MS)
+
+
+def _with_cessions(replica: ShardReplica, runs: list[Run]) -> list[Run]:
+    """Extend entries that include a fork by the splits that directly follow it. Returns none until those are applied.
+
+    Without these splits, the new timeline would seem to own the ranges that its survivor ceded. Raises StorageDamaged.
+    """
+    raft, last = replica.raft, runs[-1].last_index
+    fork = raft.configuration.lineage.until(last).fork
+    if fork < runs[0].first_index:
+        return runs
+    for index in map(LogIndex, range(fork + 1, raft.last_index + 1)):
+        (run,) = raft.entries(index, index, READ_BYTES)
+        if run.payloads[0][:1] != bytes([SPLIT_MARK]):
+            break
+        if index > replica.settled:
+            return []
+        if index > last:
+            runs = [*runs, run]
+    return runs
 
 
 def _abandoned_in(pieces: list[Piece]) -> Iterator[Abandoned]:
