@@ -123,7 +123,7 @@ def commands_shipped_before_their_code(patch: Patch) -> None:
 
 @mutant("a shard that was recovered without a majority goes on in its old line", OUTLIVED_ARCHIVES)
 def lines_share_entries(patch: Patch) -> None:
-    patch.set(logs, "part_of", lambda shard, lineage, first, last: LogPart(shard, (), first, last))
+    patch.set(logs, "part_of", lambda shard, lineage, first, last, *_: LogPart(shard, (), first, last))
 
 
 # what is kept

@@ -12,6 +12,7 @@ from chaos.mutants.reach import in_episode as _in
 from cluster.archive import packs
 from cluster.archive.retention import Fork
 from cluster.core.archiving import archiver as archiving
+from cluster.core.archiving import logs
 from cluster.core.archiving.archiver import Archiver
 from cluster.core.archiving.audit import Auditor
 from cluster.core.archiving.bases import Base
@@ -27,7 +28,7 @@ from cluster.node import retention
 from cluster.node.base_checks import BaseChecks
 from cluster.overview import recovery
 from cluster.raft.lineage import Lineage
-from cluster.restore import catalog, consistency, erased, fallback, restore, restore_source
+from cluster.restore import catalog, consistency, erased, fallback, restore, restore_source, survivors
 from cluster.restore.cut import Cut
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
@@ -82,6 +83,36 @@ def stale_range_recovered(patch: Patch) -> None:
 @mutant("a restore trusts a shard map from before a recovery", _in("abandoned-child-in-map"), checker="losses")
 def abandoned_child_restored(patch: Patch) -> None:
     patch.set(restore, "superseded_shards", lambda *arguments: set())
+
+
+@mutant("only an archived child reveals a stale range", _in("stale-range-of-unarchived-child"), checker="losses")
+def unarchived_child_overlooked(patch: Patch) -> None:
+    patch.set(recovery, "ArchiveSource", lambda archive, starts, replicas: survivors.ArchiveSource(archive, starts))
+
+
+@mutant("a recovery trusts a shard map from before another", _in("abandoned-child-recovered"), checker="losses")
+def abandoned_child_recovered(patch: Patch) -> None:
+    patch.set(survivors, "successors_of", lambda *arguments: {})
+
+
+@mutant("a fork is archived without its cessions", _in("lost-before-cession"), checker="losses")
+def fork_without_cessions(patch: Patch) -> None:
+    patch.set(logs, "_with_cessions", lambda replica, runs: runs)
+
+
+@mutant("only its record dates a recovery", _in("time-in-abandoned-line"), checker="losses")
+def unrecorded_recovery_undated(patch: Patch) -> None:
+    patch.set(restore, "_note_unrecorded_recoveries", lambda *arguments: None)
+
+
+@mutant("the parent timeline replaces a survivor's uncommitted entries", _in("reshipped-entries-damaged"), checker="states")
+def uncommitted_entries_replaced(patch: Patch) -> None:
+    patch.set(restore_source, "_may_differ", lambda *arguments: False)
+
+
+@mutant("a restore ignores the sequence numbers of log objects", _in("first-logs-of-boot-deleted"), checker="losses")
+def missing_logs_unnoticed(patch: Patch) -> None:
+    patch.set(catalog, "_note_missing", lambda *arguments: None)
 
 
 @mutant("a restore overlooks that a child's base includes an erasure", _in("erasure-before-orphan"), checker="losses")

@@ -129,6 +129,34 @@ def test_an_erasure_in_an_abandoned_child_costs_no_document() -> None:
     assert (cluster.restored(), len(cluster.plan().erased), cluster.plan().left_out) == ([[7], [7, 8]], 0, [])
 
 
+@pytest.mark.parametrize("latest", [False, True])
+def test_a_plan_that_wrongly_drops_a_child_reports_its_commands(monkeypatch: pytest.MonkeyPatch, *, latest: bool) -> None:
+    cluster = Cluster()
+    before = cluster.last()
+    cluster.split()
+    cluster.add(8, HIGH, HIGH)
+    cluster.lose_after(PARENT, before)
+    monkeypatch.setattr("cluster.restore.restore.superseded_shards", lambda *_: {CHILD})
+    monkeypatch.setattr("cluster.restore.consistency._unusable", lambda *_: ())
+    assert [(row.shard, row.commands) for row in cluster.plan(latest=latest).left_out] == [(CHILD, 2)]
+
+
+@pytest.mark.slow
+def test_a_plan_that_revives_an_abandoned_child_reports_the_later_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = Cluster()
+    cluster.isolate("n1")
+    cluster.split()
+    lose_nodes(cluster.world, "n2", "n3")
+    cluster.store.refuses = lambda name: name.startswith(BASES)
+    recover(cluster.world, "n2", "n3", dated=True)
+    cluster.add(8, LOW, HIGH, at="n1")
+    cluster.store.run(2_000)
+    cluster.drop(lambda part: part.shard == SYSTEM_SHARD and part.line)
+    assert PARENT not in [row.shard for row in cluster.plan().left_out]
+    monkeypatch.setattr("cluster.restore.restore.superseded_shards", lambda *_: set())
+    assert [(row.shard, row.commands) for row in cluster.plan().left_out] == [(PARENT, 1)]
+
+
 def child_on_lost_nodes(cluster: Cluster) -> None:
     """Split, and lose every replica of the child and all that it has archived. The parent keeps its quorum."""
     cluster.split()

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from chaos.sim import faults
 from chaos.sim.bounds import Bound
-from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, SMALL_LOGS
+from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, SMALL_LOGS, TINY_LOGS
 from chaos.sim.disasters.plan import (
     ArchiveExchanged,
     Blow,
@@ -128,7 +128,8 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
     limits = replace(
         resized(scenario.limits, episode.nodes), shards=episode.shards, replication_factor=episode.replication_factor
     )
-    bounds = (ENTRY_BY_ENTRY,) if episode.archive is SMALL_LOGS else (SHORT_TIMELINES,) if episode.archive is OLD_CODE else ()
+    has_small_logs = episode.archive is SMALL_LOGS or episode.archive is TINY_LOGS
+    bounds = (ENTRY_BY_ENTRY,) if has_small_logs else (SHORT_TIMELINES,) if episode.archive is OLD_CODE else ()
     return replace(scenario, limits=limits, faults=(), archive=archive, bounds=bounds, disasters=plan)
 
 

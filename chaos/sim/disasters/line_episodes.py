@@ -6,6 +6,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from chaos.checkers.disasters.archives import NOTICE_MS
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.plan_episodes import propose_burst
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.archive.names import BASES, LOGS
@@ -159,3 +161,57 @@ async def _recover_until_shipped(stage: Stage, shard: ShardId, *lost: NodeId) ->
     command.cancel()
     stage.stall_uploads(*world.names)
     return (await stage.leader(shard)).name
+
+
+async def reshipped_entries_damaged(stage: Stage) -> None:
+    """A recovery keeps uncommitted entries, where the parent timeline has others. The objects with its own are damaged."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N1)
+    await stage.complete_archive()
+    stage.partition(N1)
+    world.nodes[N1].ask(propose_burst)
+    await stage.write(KEYS[:1], times=12)
+    await stage.ship()
+    stage.stall_uploads(N1, prefix=BASES)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.write()
+    await stage.ship()
+    archive = world.stores.archive_of(world.machines.cluster)
+    _, line = max(read_catalog(archive).lines.of(FIRST).items())
+    index = line.lineage.fork - 1
+    names = tuple([each.name for each in line.segments if each.first <= index <= each.last])
+    intact = {path: body for path, body in objects.items() if path.endswith(names)}
+    objects |= {path: body[:-5] for path, body in intact.items()}
+    past = read_catalog(archive).pasts()[0].get(FIRST)
+    objects |= intact
+    if past is not None and any(each.line == 0 and each.first <= index <= each.last for each in past.entries):
+        raise Violation("states", "a restore replaces a survivor's uncommitted entries with those of the parent timeline")
+    stage.resume_uploads(N1)
+
+
+async def first_logs_of_boot_deleted(stage: Stage) -> None:
+    """The store loses a node's first log objects after a restart. Its later objects have only entries of another shard."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    await stage.elect(SYSTEM_SHARD, N1)
+    await stage.elect(FIRST, N1)
+    await _archive_all(stage)
+    stage.stall_uploads(N2, N3)
+    older = stage.archived_logs(N1)
+    stage.restart(N1)
+    await stage.housekeep()
+    await stage.elect(SYSTEM_SHARD, N1)
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.ship()
+    first = [path for path in stage.archived_logs(N1) if path not in older]
+    await stage.elect(FIRST, N2)
+    await stage.traffic.deploy()
+    await stage.ship()
+    deleted = {path: objects.pop(path) for path in first}
+    catalog = read_catalog(world.stores.archive_of(world.machines.cluster))
+    objects |= deleted
+    if deleted and len(stage.archived_logs(N1)) > len(older) + len(first) and not catalog.problems:
+        raise Violation("losses", "a restore does not notice that log objects are missing")
+    stage.resume_uploads(N2, N3)

@@ -31,7 +31,16 @@ async def stale_range_restored(stage: Stage) -> None:
 
 async def stale_range_recovered(stage: Stage) -> None:
     """Like `stale_range_restored`, but a replica of the child survives from before its split."""
-    child = await _load_parent_beside_child(stage)
+    await _recover_from_before_split(stage, is_archived=True)
+
+
+async def stale_range_of_unarchived_child(stage: Stage) -> None:
+    """Like `stale_range_recovered`, but the archive has nothing of the child."""
+    await _recover_from_before_split(stage, is_archived=False)
+
+
+async def _recover_from_before_split(stage: Stage, *, is_archived: bool) -> None:
+    child = await _load_parent_beside_child(stage, is_archived=is_archived)
     await stage.write([LAST_KEY])
     stage.expect_no_loss([LAST_KEY])
     await stage.housekeep()
@@ -40,10 +49,14 @@ async def stale_range_recovered(stage: Stage) -> None:
     await stage.ship()
     stage.destroy(N5)
     await stage.recover()
+    if not is_archived:  # the parent's next base would leave the child's range without a source
+        stage.stall_uploads(*stage.world.names, prefix=f"{BASES}{PARENT:05d}")
+        await base_of(stage, child)
+        await stage.housekeep()
     stage.resume_uploads(*stage.world.names)
 
 
-async def _load_parent_beside_child(stage: Stage) -> ShardId:
+async def _load_parent_beside_child(stage: Stage, *, is_archived: bool = True) -> ShardId:
     """Recover the parent from its archive before the split, while the child keeps its quorum. Then stall the child's leader."""
     system = (await stage.leader(SYSTEM_SHARD)).core.replicas[SYSTEM_SHARD].raft.configuration
     voters = [node for replica, node in system.places if replica in system.voters]  # five of the six nodes
@@ -51,15 +64,18 @@ async def _load_parent_beside_child(stage: Stage) -> ShardId:
     await elect_and_archive(stage, system=kept)
     stage.stall_uploads(N2)
     child = await stage.split(PARENT, MIDDLE)
+    silent = [N2] if is_archived else [N2, N5]
+    stage.stall_uploads(*silent)
     await stage.move(child, N1, N4)
     await stage.move(child, N3, N5)
     await stage.elect(child, N5)
-    await base_of(stage, child)
+    if is_archived:
+        await base_of(stage, child)
     await stage.demote_followers(child)
     await stage.demote_followers(SYSTEM_SHARD)
     await stage.move(PARENT, kept, lost)
     stage.destroy(N2, N3, lost)
-    stage.stall_uploads(*[name for name in stage.world.names if name != N2], prefix=BASES)
+    stage.stall_uploads(*[name for name in stage.world.names if name not in silent], prefix=BASES)
     await stage.try_recovery(N2, N3, lost)
     await stage.write()
     stage.expect_no_loss([LAST_KEY])
@@ -103,3 +119,78 @@ async def abandoned_child_in_map(stage: Stage) -> None:
     stage.expect_no_loss()
     await stage.ship()
     stage.destroy_all()
+
+
+async def abandoned_child_recovered(stage: Stage) -> None:
+    """Like `abandoned_child_in_map`, but one node survives, and a second recovery loads the old shard map from the archive."""
+    await elect_and_archive(stage, system=N2)
+    await stage.demote_followers(SYSTEM_SHARD)
+    for name in (N1, N4, N5):
+        stage.partition(name)
+    await base_of(stage, await stage.split(PARENT, MIDDLE))
+    await stage.ship()
+    stage.stall_uploads(N4, N5)
+    for shard in (SYSTEM_SHARD, PARENT):
+        stage.ignore_invitations(N4, shard)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.destroy(N1, N5)
+    stage.use_archive()
+    await stage.try_recovery(N1, N5, only=[SYSTEM_SHARD])
+    await stage.try_recovery(N1, N2, N3, N5)
+    stage.restart(N4)
+    stage.resume_uploads(N4)
+
+
+async def lost_before_cession(stage: Stage) -> None:
+    """A survivor cedes the ranges of two living shards. A restore is planned after each log object of the new timeline."""
+    await elect_and_archive(stage, system=N4)
+    await stage.demote_followers(SYSTEM_SHARD)
+    await stage.ship()
+    stage.stall_uploads(N4)
+    stage.partition(N1)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N5)
+    await stage.elect(child, N5)
+    await stage.demote_followers(child)
+    await stage.split(child, LAST_HASH)
+    await stage.write([LAST_KEY])
+    stage.expect_no_loss([LAST_KEY])
+    await stage.ship()
+    stage.stall_uploads(N1, prefix=BASES)
+    stage.destroy(N2, N3)
+    older = stage.archived_logs(N1)
+    await stage.try_recovery(N2, N3)
+    await stage.housekeep()
+    stores = stage.world.stores
+    newer = {path: stores.bucket.objects.pop(path) for path in stage.archived_logs(N1) if path not in older}
+    for path, body in newer.items():
+        stores.bucket.objects[path] = body
+        if child not in [each.shard for each in plan_restore(stores.archive_of(stage.world.machines.cluster)).others]:
+            raise Violation("losses", f"a restore drops shard {child} if the archive ends with {path}")
+    stage.destroy_all()
+
+
+async def time_in_abandoned_line(stage: Stage) -> None:
+    """A restore targets a time before a recovery whose timeline is archived, but whose record is not."""
+    world = stage.world
+    await elect_and_archive(stage, system=N4)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.partition(N1)
+    await stage.write()
+    await stage.housekeep()
+    archive, at_ms = world.stores.archive_of(world.machines.cluster), world.true_wall_ms
+    before = plan_restore(archive, at_ms).pasts[PARENT]
+    await stage.housekeep()
+    stage.stall_uploads(N4)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.write()
+    await stage.ship()
+    after = plan_restore(archive, at_ms).pasts[PARENT]
+    if not after.lineage.includes(before.lineage.line, before.last):
+        raise Violation("losses", "a restore to a time before a recovery omits the commands that the recovery abandoned")
+    stage.resume_uploads(N4)

@@ -372,6 +372,10 @@ class Stage:
             await asyncio.sleep(RETRY_S)
         await self.leader(shard)
 
+    def use_archive(self) -> None:
+        """Make the operator pass `--archive` to later recoveries."""
+        self._operator._lacks_copies = True
+
     async def recover(self) -> None:
         """Wait until the operator has recovered the shards that lost their quorum."""
         before = self.world.marks["recoveries"]
