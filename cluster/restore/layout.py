@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Container, Iterator, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.placement.recovery import plan_without_survivors
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.surveys import ArchivedHistory
@@ -25,7 +26,7 @@ from cluster.raft.lineage import UNFORKED
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps, has_taken_over
-from cluster.restore.restore_source import Base, RestoreSource, lineage_at, older_pasts
+from cluster.restore.restore_source import RestoreSource, lineage_at, older_pasts, past_of
 from cluster.restore.sources import ArchivedRanges
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import MapState, Shard
@@ -109,9 +110,7 @@ def superseded_shards(archive: Archive, catalog: Catalog, system: SystemDocument
     if not catalog.highest_line:
         return set()
     layout = arrange(catalog, system)
-    if narrowed := list(_narrowed_bases(archive, catalog, system, layout)):
-        for base in narrowed:
-            catalog.exclude(base)
+    if _skip_narrowed_bases(archive, catalog, system, layout):
         layout = arrange(catalog, system)
     overlaps = Overlaps(layout.sources.values())
     found = {
@@ -128,22 +127,37 @@ def superseded_shards(archive: Archive, catalog: Catalog, system: SystemDocument
     return found
 
 
-def _narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocument, layout: Layout) -> Iterator[Base]:
-    """Yield the bases that hide a takeover, because a second recovery has given the range back to the abandoned shard.
+def _skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocument, layout: Layout) -> bool:
+    """Skip the bases that hide a takeover, because a second recovery has given the range back to the abandoned shard.
 
-    Until that shard's new timeline is archived, only an older base and the entries after it have the range's later commands.
+    Until that shard's new timeline is archived, only an older source has the range's later commands. Returns whether any base
+    was skipped.
     """
     ranges, overlaps = ArchivedRanges(catalog, system.ranges), Overlaps(layout.sources.values())
+
+    def shows_takeover(source: ArchivedHistory, older: RestoreSource) -> bool:
+        history = ranges.history(source.shard, older)
+        within = [] if history is None else overlaps.within(history)
+        return any(each.start >= source.end and has_taken_over(archive, older, each) for each in within)
+
+    skipped = False
     for shard, source in layout.sources.items():
-        past = layout.pasts[shard]
-        newer = [past.base]
-        for older in older_pasts(catalog.lines, catalog.divisions, past) if len(past.lineage.forks) > 1 else ():
-            history = ranges.history(source.shard, older)
-            beyond = [] if history is None else [each for each in overlaps.within(history) if each.start >= source.end]
-            if any(has_taken_over(archive, older, each) for each in beyond):
-                yield from filter(None, newer)
-                break
-            newer.append(older.base)
+        past, line = layout.pasts[shard], catalog.lines.get((source.shard, source.line))
+        if line is None or not past.lineage.parent.forks:
+            continue
+        if line.segments:
+            pasts = [past, *older_pasts(catalog.lines, catalog.divisions, past)]
+            first = next((place for place, each in enumerate(pasts) if shows_takeover(source, each)), 0)
+            for base in filter(None, [each.base for each in pasts[:first]]):
+                catalog.exclude(base)
+                skipped = True
+            continue
+        cuts = catalog.cuts | {(source.shard, source.line): LogIndex(0)}
+        with suppress(ArchiveDamaged):
+            previous = past_of(catalog.lines, catalog.divisions, source.shard, cuts, catalog.at_ms)
+            if previous.lineage == past.lineage.parent and shows_takeover(source, previous):
+                catalog.cuts, catalog.before_gaps[source.shard], skipped = cuts, previous.time_ms, True
+    return skipped
 
 
 def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, int]:
