@@ -70,6 +70,7 @@ _SINCE_4 = {
     "Configuration.lines": "0.4.0: empty until a recovery or restore numbers its line; after that, older releases are refused",
     "LogPart.lines": "0.4.0: likewise, and the object then has archive format 2",
     "BaseEnd.lines": "0.4.0: likewise",
+    "LogPart.inherited": "0.4.0: set only together with `lines`",
     "Configuration.inherited": "0.4.0: an older leader drops it; the archive may then get a needless gap before the fork",
     "ArchivedItem.archive": "0.4.0: older releases ignore it; a newer leader shelves nothing until they are upgraded",
     "Configuration.loaded": "0.4.0: only set while all survivors have this release",
