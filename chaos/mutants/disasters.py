@@ -29,7 +29,7 @@ from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
 from cluster.restore.survivors import ArchiveSource
-from cluster.shard import applying
+from cluster.shard import applying, salvage
 from cluster.shard.apply import heals
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.halts import Progress
@@ -307,6 +307,11 @@ def ceded_history_erased(patch: Patch) -> None:
 @mutant("a corrupt reserve is erased before a base is loaded", _in("base-over-corrupt-reserve"), checker="losses")
 def corrupt_reserve_erased_early(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "set_aside_corrupt", lambda recovery, order: None)
+
+
+@mutant("an unreadable checkpoint hides the timeline of its copy", _in("corrupt-reserve-after-fork"), checker="losses")
+def line_of_corrupt_copy_unknown(patch: Patch) -> None:
+    patch.set(salvage, "_line_of", lambda log: 0)
 
 
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")

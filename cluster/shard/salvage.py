@@ -203,21 +203,28 @@ def read_salvage(engine: Engine, shard: ShardId, first: Configuration) -> Salvag
     try:
         return Salvage(engine, shard, first)
     except StorageDamaged as error:
-        return _remains(engine, shard, error.message)
+        return _remains(engine, shard, first, error.message)
 
 
-def _remains(engine: Engine, shard: ShardId, why: str) -> Unsalvageable:
+def _remains(engine: Engine, shard: ShardId, first: Configuration, why: str) -> Unsalvageable:
     """Describe an unsalvageable replica from whichever parts of its storage are still readable."""
-    line, saved = 0, LogIndex(0)
+    line, saved = first.lineage.line, LogIndex(0)
     with suppress(StorageDamaged):
         saved = last_stored_entry(engine, shard)
-        saved = ShardLog.open_damaged(engine, shard)[0].last_index
+        log, _ = ShardLog.open_damaged(engine, shard)
+        line, saved = max(line, _line_of(log)), log.last_index
     with suppress(StorageDamaged):
         records = RecordStore(engine, shard)
         saved = max(saved, records.written_through())
-        line, newest = _newest_in(records)
-        saved = max(saved, newest)
+        saved_line, newest = _newest_in(records)
+        line, saved = max(line, saved_line), max(saved, newest)
     return Unsalvageable(why, line, saved)
+
+
+def _line_of(log: ShardLog) -> int:
+    """Return the latest timeline among a log's readable configurations."""
+    logged = [decode(payload) for _, payload in log.checked_entries() if payload and is_reserved([payload])]
+    return max(each.lineage.line for each in (log.snapshot.configuration, *logged))
 
 
 def _newest_in(records: RecordStore) -> tuple[int, LogIndex]:

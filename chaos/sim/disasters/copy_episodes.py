@@ -266,6 +266,36 @@ async def base_over_corrupt_reserve(stage: Stage) -> None:
         raise Violation("losses", f"{N1} has erased its copy of shard {FIRST} before the base is durable")
 
 
+async def corrupt_reserve_after_fork(stage: Stage) -> None:
+    """A shard that was recovered before leaves two reserves. N1 has the newer one, in which one checkpoint is unreadable."""
+    world, node = stage.world, stage.world.nodes[N1]
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    stage.destroy(N3)
+    await stage.try_recovery(N3)
+    for name in (N1, N2, N4, N5):
+        await stage.add_voter(FIRST, name)
+    await stage.elect(FIRST, N2)
+    await stage.demote_followers(FIRST)
+    await until(lambda: not any(each.core.recovery.reserved for each in world.machines.existing))
+    stage.partition(N4)
+    await stage.write()
+    await stage.housekeep()  # N1 and N5 have received these entries
+    prefix = keys.records_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
+    stage.destroy(N2)
+    for name in (N1, N4):
+        stage.ignore_invitations(name, FIRST)
+    await stage.try_recovery(N2, N3)
+    await until(lambda: all(FIRST in world.nodes[name].core.recovery.reserved for name in (N1, N4)))
+    await stage.housekeep()  # the reserves are durable
+    stage.destroy(N5)
+    record = keys.record(prefix, DocumentId(SPACE, KEYS[0]))
+    node.disk.flip_bit(Family.RECORDS, world.streams.named("disasters/damage"), [record])
+    stage.restart(N1, N4)
+    await until(lambda: node.up and world.nodes[N4].up)
+    await _expect_forfeit(stage, FIRST, (N2, N3, N5), "the newest commands")
+
+
 async def _lose_child_before_cession(stage: Stage) -> int:
     """Recover a parent that has halted on N1 before a split, then destroy its child. Return the halting command's number."""
     await stage.elect(FIRST, N3)
