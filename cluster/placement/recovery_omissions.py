@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
@@ -35,7 +36,8 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
     by_id = {each.shard: each for each in orders}
     ranged = sorted([each for each in orders if each.end], key=lambda each: each.start)
     starts = [each.start for each in ranged]
-    continuations = Continuations([each.continuation for each in orders])
+    # A node that is already named for one copy may have another.
+    continuations = Continuations([replace(each.continuation, forfeited=()) for each in orders])
     for stored in sources.copies:
         for each in continuations.losing(stored):
             if stored.exceeds(each):

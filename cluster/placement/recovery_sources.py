@@ -409,6 +409,8 @@ def forfeiting_second(order: ShardRecovery, node: NodeId, worse: SurvivingReplic
 def _giving_up(order: ShardRecovery, node: NodeId, what: str) -> ShardRecovery:
     advice = f"to keep it, first stop {node}, copy its data directory, and start it again"
     caution = f"{node} has {what}: its copy is deleted ({advice})"
+    if caution in order.caution:
+        return order
     return replace(order.warned(caution), forfeited=tuple(sorted({*order.forfeited, node})))
 
 

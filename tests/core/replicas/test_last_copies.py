@@ -125,6 +125,14 @@ def test_a_corrupt_reserve_with_more_of_a_child_than_the_archive_is_named():
         assert "n1 has entries of shard 1 up to 20, but cannot serve (bad checksum)" in child.caution
 
 
+def test_each_copy_with_more_than_the_source_is_named_once():
+    source = survey(reserve(20))
+    halted, corrupt = reserve(21, unwell="halted", halted_at=15), reserve(900, unwell="bad checksum", line=1)
+    other = replace(source, node="n4", replicas=(halted,), other_copies=(corrupt,))
+    caution = plan_recovery([source, other], LOST).shards[0].caution
+    assert [caution.count(f"n4 has entries up to {last},") for last in (21, 900)] == [1, 1]
+
+
 def test_a_corrupt_replica_beside_a_better_reserve_still_counts_toward_its_quorum():
     corrupt = replace(replica(1, 30, ("n1",), HASH_SPACE, fork=21), unwell="bad checksum")
     surveys = [replace(survey(reserve(20)), other_copies=(corrupt,))]
