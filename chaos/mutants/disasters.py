@@ -314,6 +314,11 @@ def line_of_corrupt_copy_unknown(patch: Patch) -> None:
     patch.set(salvage, "_line_of", lambda log: 0)
 
 
+@mutant("a plan does not name a ceded range that gets no reserve", _in("cession-beside-wider-reserve"), checker="losses")
+def unreserved_cession_unnamed(patch: Patch) -> None:
+    patch.set(recovery_omissions, "forfeiting_ceded", lambda order: order)
+
+
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")
 def ceded_range_erased(patch: Patch) -> None:
     patch.set(Reserves, "preserve", lambda *arguments: None)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.placement.recovery_plan import Origin, ShardRecovery
-from cluster.placement.recovery_sources import Sources, forfeiting, forfeiting_history, forfeiting_second
+from cluster.placement.recovery_sources import Sources, forfeiting, forfeiting_ceded, forfeiting_history, forfeiting_second
 from cluster.placement.surveys import Continuations
 
 
@@ -48,6 +48,10 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
         order = by_id.get(worse.shard)
         if order is not None and node not in (order.source, *order.forfeited):
             by_id[order.shard] = forfeiting_second(order, node, worse)
+        elif order is not None and node == order.source and not all(each.creates for each in order.cessions):
+            source = sources.replicas(order.shard)[node]
+            if worse.end > source.end and not source.loaded:  # see `Reserves.preserve`
+                by_id[order.shard] = forfeiting_ceded(order)
     seen = set()
     for copy in sorted(_copies(sources), key=lambda each: (each.line, each.last), reverse=True):
         order = by_id.get(copy.shard)

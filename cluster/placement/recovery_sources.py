@@ -406,6 +406,14 @@ def forfeiting_second(order: ShardRecovery, node: NodeId, worse: SurvivingReplic
     )
 
 
+def forfeiting_ceded(order: ShardRecovery) -> ShardRecovery:
+    """Return `order` with a warning that its source deletes the ranges that it cedes without keeping a reserve of them."""
+    children = " and ".join(f"shard {each.child}" for each in order.cessions if not each.creates)
+    return _giving_up(
+        order, order.source, f"documents of {children} from before the split, and can keep only its older reserve"
+    )
+
+
 def _giving_up(order: ShardRecovery, node: NodeId, what: str) -> ShardRecovery:
     advice = f"to keep it, first stop {node}, copy its data directory, and start it again"
     caution = f"{node} has {what}: its copy is deleted ({advice})"

@@ -13,7 +13,7 @@ from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.placement.recovery_plan import Origin
-from cluster.shardmap.hashing import HASH_SPACE
+from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.storage import keys
 from cluster.storage.engine import Family
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
     from cluster.core.node_core import NodeCore
 
-N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
+N1, N2, N3, N4, N5, N6, N7 = (NodeId(f"n{number}") for number in range(1, 8))
 FIRST = ShardId(1)
 
 
@@ -294,6 +294,32 @@ async def corrupt_reserve_after_fork(stage: Stage) -> None:
     stage.restart(N1, N4)
     await until(lambda: node.up and world.nodes[N4].up)
     await _expect_forfeit(stage, FIRST, (N2, N3, N5), "the newest commands")
+
+
+async def cession_beside_wider_reserve(stage: Stage) -> None:
+    """Like `cession_after_resuming`, but N1 cannot copy the parent aside, because an earlier child needs its older reserve."""
+    elder = await _miss_split(stage)
+    await stage.move(elder, N1, N4)
+    stage.destroy(N2, N3)
+    stage.postpone_release(N1)
+    stage.ignore_invitations(N1, elder)
+    await stage.try_recovery(N2, N3)
+    for name in (N5, N6):
+        await stage.add_voter(FIRST, name)
+    await stage.elect(FIRST, N5)
+    await stage.write()
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(FIRST, [N1])
+    stage.partition(N1)
+    child = await stage.split(FIRST, max(key_hash(SPACE, key) for key in stage.keys_in(FIRST)))
+    await stage.move(child, N1, N7)
+    stage.destroy(N5, N6)
+    await _expect_forfeit(stage, FIRST, (N2, N3, N5, N6), "the ceded range")
+    await stage.try_recovery(N2, N3, N5, N6)
+    stage.destroy(N7)
+    stage.remove_cause(number)
+    stage.restart(N1)
+    await stage.housekeep()
 
 
 async def _lose_child_before_cession(stage: Stage) -> int:

@@ -81,7 +81,8 @@ class Reserves:
     def preserve(self, shard: ShardId, end: int, term: Term) -> None:
         """Start copying a replica aside before a recovery in `term` deletes its hashes from `end` onward.
 
-        Does nothing if other replicas on this node have those hashes, or if the copy exists already.
+        Does nothing if other replicas on this node have those hashes, or if the copy exists already. A wider reserve that is
+        still needed is not displaced either, which the plan has told the operator.
         """
         record, replica = self._held.records[shard], self._replicas[shard]
         raft, copied = replica.raft, self._aside.salvage(shard)

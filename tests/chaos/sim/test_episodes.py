@@ -42,6 +42,7 @@ RARER = (
     "voters_of_child_trusted",
     "corrupt_reserve_erased_early",
     "ceded_history_erased",
+    "unreserved_cession_unnamed",
     "line_of_corrupt_copy_unknown",
     "reverted_map_not_corrected",
     "copy_in_parent_overlooked",
