@@ -151,8 +151,10 @@ class Reserves:
     def _heirs(self, was: Shard) -> list[Shard]:
         """Return the shards that now have the documents of a reserve."""
         known = self._router.map
-        own = known.get(was.shard)
-        return [*known.starting_in(was.start, was.end), *([] if own is None else [own])]
+        own, inside = known.get(was.shard), known.starting_in(was.start, was.end)
+        if own is None and inside:  # a reverted map can list a child before its parent
+            own = known.starting_in(0, was.start + 1)[-1]
+        return [*inside, *([] if own is None else [own])]
 
     def _has_second_voter(self, shard: Shard) -> bool:
         """Whether a shard has several voters.

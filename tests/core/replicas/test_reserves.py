@@ -5,13 +5,17 @@ from __future__ import annotations
 import json
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from cluster.core.node_metadata import Phase
+from cluster.core.node_metadata import Held, Phase
 from cluster.core.replicas.reserves import Reserves
 from cluster.ids import DocumentId, NodeId, Term
+from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
+from cluster.shardmap.hashing import HASH_SPACE
+from cluster.shardmap.map import MapState, Placement, Shard, ShardMap
 from cluster.storage import keys, shard_copy
 from cluster.storage.engine import Batch, Family
 from cluster.storage.rocks import RocksEngine
@@ -81,6 +85,18 @@ def test_a_reserve_is_erased_when_the_shard_has_a_second_voter_elsewhere() -> No
     move(world, None, "n6")
     world.run_until(lambda: not has_reserve(world))
     assert SHARD in world.nodes[NodeId("n1")].core._held.erased_at
+
+
+@pytest.mark.parametrize(("confirmed", "is_erased"), [({3}, False), ({1, 3}, True)])
+def test_a_reserve_of_a_shard_that_the_map_has_lost_waits_for_the_owner_of_its_first_hashes(confirmed, is_erased) -> None:
+    """After a recovery of shard 0, the map lists shard 3 again, but not its parent, shard 2."""
+    voters = Placement(1, "n2"), Placement(2, "n3")
+    shards = Shard(0, 0, 0, 1, voters), Shard(1, 0, 200, 1, voters), Shard(3, 200, HASH_SPACE, 1, voters)
+    context = Mock(barred=set(), router=Mock(map=ShardMap(MapState(1, 9, shards))))
+    reserve = Held(Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 1, lost=5, reserve=True)
+    held = Mock(reserves={2: reserve}, aside={}, reserved=[reserve.shard])
+    Reserves(context, held, Mock(), Mock(is_confirmed=lambda shard: shard.shard in confirmed)).release()
+    assert held.erase_reserve.called == is_erased
 
 
 def test_a_new_replica_takes_the_place_of_a_reserve() -> None:
