@@ -28,7 +28,7 @@ from cluster.node import retention
 from cluster.node.base_checks import BaseChecks
 from cluster.overview import recovery
 from cluster.raft.lineage import Lineage
-from cluster.restore import catalog, consistency, erased, fallback, restore, restore_source, survivors
+from cluster.restore import catalog, consistency, erased, fallback, gaps, restore, restore_source, survivors
 from cluster.restore.cut import Cut
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
@@ -88,6 +88,11 @@ def abandoned_child_restored(patch: Patch) -> None:
 @mutant("only an archived child reveals a stale range", _in("stale-range-of-unarchived-child"), checker="losses")
 def unarchived_child_overlooked(patch: Patch) -> None:
     patch.set(recovery, "ArchiveSource", lambda archive, starts, replicas: survivors.ArchiveSource(archive, starts))
+
+
+@mutant("a narrow base makes a restore undo a recovery", _in("stale-range-of-unarchived-child"), checker="archives")
+def narrow_base_kept(patch: Patch) -> None:
+    patch.set(gaps, "_narrow_bases", lambda *arguments: [])
 
 
 @mutant("a recovery trusts a shard map from before another", _in("abandoned-child-recovered"), checker="losses")

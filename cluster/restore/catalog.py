@@ -210,6 +210,8 @@ class Catalog:
     """The shards that end early because of a gap (`cluster.restore.gaps`), each with the time of its last command."""
     disregarded: dict[ShardId, list[Division]] = field(default_factory=dict)
     """The original splits of each child for which some were removed from `divisions`. `reset_cuts` puts them back."""
+    aside: list[Base] = field(default_factory=list)
+    """The intact bases that only the current plan excludes."""
 
     @property
     def shards(self) -> Sequence[int]:
@@ -341,6 +343,12 @@ class Catalog:
         """Prevent later plans from starting at this base (`cluster.restore.fallback`)."""
         self.lines[base.name.shard, base.name.line].excluded.add(base.name)
 
+    def set_aside(self, bases: list[Base]) -> None:
+        """Exclude these bases until `reset_cuts`."""
+        self.aside = self.aside + bases
+        for base in bases:
+            self.exclude(base)
+
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
         """Record an unusable object. An object that vanished after it was listed has merely expired, and is ignored."""
         if not isinstance(error, ObjectGone):
@@ -384,6 +392,9 @@ def reset_cuts(archive: Archive, catalog: Catalog) -> None:
     """Discard the decisions of any earlier plan, and end each timeline at the target time. Raises ArchiveDamaged."""
     catalog.cuts, catalog.mapped, catalog.before_gaps = {}, [], {}
     catalog.divisions, catalog.disregarded = catalog.divisions | catalog.disregarded, {}
+    for name, _ in catalog.aside:
+        catalog.lines[name.shard, name.line].excluded.discard(name)
+    catalog.aside = []
     _cut(catalog, lambda later: _last_until(archive.entries(later), catalog.at_ms))
 
 

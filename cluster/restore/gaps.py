@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import ChainMap
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import pairwise
+from itertools import chain, pairwise
 
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
@@ -20,7 +20,7 @@ from cluster.restore.catalog import Catalog
 from cluster.restore.layout import choose_sources, starts_of
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
-from cluster.restore.restore_source import RestoreSource, earlier_pasts, past_of
+from cluster.restore.restore_source import Base, RestoreSource, earlier_pasts, older_pasts, past_of
 from cluster.restore.sources import ArchivedRanges
 
 
@@ -62,7 +62,7 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
 
     A shard without a gap also ends earlier if it is the only source for a child's documents. That undoes its later splits, so
     the sources are chosen again. A child with a base is kept, as it was before its split was archived
-    (`cluster.restore.orphans`).
+    (`cluster.restore.orphans`). If an older base suffices to cover the child, the shard starts there and keeps its entries.
     """
     cuts = None
     while cuts != catalog.cuts:
@@ -81,9 +81,30 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
             if past is not None and (history := ranges.history(shard, past)) is not None
         }
         overlaps = Overlaps(each for each in pasts if each.shard in starts)
-        for source in map(overlaps.nearest_source, plan_without_survivors(starts, list(pasts))):
-            if source is not None and pasts[source] is not newest.get(source.shard):
+        orders = plan_without_survivors(starts, list(pasts))
+        own = {each.shard: pasts[each.archived] for each in orders if each.archived and each.archived.shard == each.shard}
+        for order in orders:
+            source = overlaps.nearest_source(order)
+            if source is None or pasts[source] is newest.get(source.shard):
+                continue
+            if bases := _narrow_bases(catalog, ranges, source.shard, own.get(source.shard), order.end):
+                catalog.set_aside(bases)
+                catalog.before_gaps.setdefault(order.shard, pasts[source].time_ms)
+            else:
                 _end_with(catalog, source.shard, pasts[source])
+
+
+def _narrow_bases(catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, past: RestoreSource | None, end: int) -> list[Base]:
+    """Return the bases without which a source would cover the hashes up to `end`, and still reach the same entry.
+
+    A recovery that loads a parent without its child's range logs no split, so only the next base narrows the source.
+    """
+    bases: list[Base] = []
+    for each in () if past is None else chain([past], older_pasts(catalog.lines, catalog.divisions, past)):
+        if (history := ranges.history(shard, each)) is not None and history.end >= end:
+            return bases
+        bases += [] if each.base is None else [each.base]
+    return []
 
 
 def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[RestoreSource]:

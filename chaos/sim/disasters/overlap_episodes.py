@@ -49,17 +49,6 @@ async def _recover_from_before_split(stage: Stage, *, is_archived: bool) -> None
     await stage.ship()
     stage.destroy(N5)
     await stage.recover()
-    if is_archived:
-        stage.resume_uploads(*stage.world.names)
-    else:
-        stage.world.loop.begin(_resume_parent_last(stage, child))
-
-
-async def _resume_parent_last(stage: Stage, child: ShardId) -> None:
-    """Delay the parent's next base, after which a restore needs `--before-gaps` until the other ranges are archived."""
-    stage.stall_uploads(*stage.world.names, prefix=f"{BASES}{PARENT:05d}")
-    await base_of(stage, child)
-    await stage.housekeep()
     stage.resume_uploads(*stage.world.names)
 
 

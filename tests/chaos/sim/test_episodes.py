@@ -51,6 +51,7 @@ RARER = (
     "silent_node_ignored",
     "unsurveyed_node_joins",
     "unarchived_child_overlooked",
+    "narrow_base_kept",
     "abandoned_child_recovered",
     "fork_without_cessions",
     "unrecorded_recovery_undated",
