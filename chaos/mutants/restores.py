@@ -28,7 +28,7 @@ from cluster.node import retention
 from cluster.node.base_checks import BaseChecks
 from cluster.overview import recovery
 from cluster.raft.lineage import Lineage
-from cluster.restore import catalog, consistency, erased, fallback, gaps, restore, restore_source, survivors
+from cluster.restore import catalog, consistency, erased, fallback, gaps, omissions, restore, restore_source, survivors
 from cluster.restore.cut import Cut
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
@@ -93,6 +93,11 @@ def unarchived_child_overlooked(patch: Patch) -> None:
 @mutant("a narrow base makes a restore undo a recovery", _in("stale-range-of-unarchived-child"), checker="archives")
 def narrow_base_kept(patch: Patch) -> None:
     patch.set(gaps, "_narrow_bases", lambda *arguments: [])
+
+
+@mutant("a plan's audit skips all entries before a fork", _in("child-archived-after-recovery"), checker="losses")
+def reshipped_entries_not_audited(patch: Patch) -> None:
+    patch.set(omissions._Audit, "_last_copy", lambda audit, shard, lineage: lineage.fork)
 
 
 @mutant("a recovery trusts a shard map from before another", _in("abandoned-child-recovered"), checker="losses")

@@ -12,6 +12,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.consistency import Ending, LeftOut, commands_of
 from cluster.restore.layout import Layout
@@ -56,16 +57,24 @@ class _Audit:
                     yield entry.now_ms, count
 
     def _doubtful(self, shard: ShardId) -> Iterator[LogSegment]:
-        """Yield the segments that must be read. Entries before a fork are copies from an earlier timeline."""
+        """Yield the segments that must be read."""
         lines = self._catalog.lines.of(shard)
         for number, line in lines.items():
             may_be_wider = number > 0 and (self._has_overlaps or number < max(lines))  # than the restored shard
-            for segment in entries_after([each for chain in line.chains() for each in chain], line.lineage.fork):
+            entries = [each for chain in line.chains() for each in chain]
+            for segment in entries_after(entries, self._last_copy(shard, line.lineage)):
                 is_whole = _includes(self._pasts.get(shard), segment.line, segment.last)
                 if segment.time_ms and (not is_whole or may_be_wider):
                     yield segment
                 if segment.time_ms > self._catalog.at_ms:
                     break
+
+    def _last_copy(self, shard: ShardId, lineage: Lineage) -> int:
+        """Return the index up to which a timeline repeats entries that are restored, or audited in an earlier timeline."""
+        if shard in self._pasts:
+            return lineage.fork
+        earlier = [line.logged for number, line in self._catalog.lines.of(shard).items() if number < lineage.line]
+        return min(lineage.fork, max(earlier, default=0))
 
     def _is_accounted_for(self, segment: LogSegment, index: LogIndex, time_ms: int, at: int) -> bool:
         """Whether a command for the hash `at` is restored, or was abandoned by a recovery."""
@@ -73,6 +82,9 @@ class _Audit:
         is_from_ancestor = source < segment.shard  # its entry at the same index is a different one
         if not is_from_ancestor and _includes(past, segment.line, index):
             return True
+        lineage = self._catalog.lines[segment.shard, segment.line].lineage
+        if index < lineage.fork and _includes(past, lineage.until(index).line, index):
+            return True  # a child that was loaded from its parent's log ships those entries again
         if past.lineage.line <= segment.line or (is_from_ancestor and segment.shard in self._mapped):
             return False
         return time_ms <= self._recovered_ms or (source == segment.shard and past.lineage.line * 1000 <= self._catalog.at_ms)

@@ -52,6 +52,23 @@ async def _recover_from_before_split(stage: Stage, *, is_archived: bool) -> None
     stage.resume_uploads(*stage.world.names)
 
 
+async def child_archived_after_recovery(stage: Stage) -> None:
+    """The parent's stale range is the only source of a child whose commands are first archived after its own recovery."""
+    world = stage.world
+    child = await _load_parent_beside_child(stage, is_archived=False)
+    await stage.housekeep()
+    stage.destroy(N5)
+    await stage.recover()
+    stage.stall_uploads(*world.names, prefix=BASES)
+    archive = world.stores.archive_of(world.machines.cluster)
+    await until(lambda: bool(read_catalog(archive).lines.of(child)))
+    for latest in (True, False):
+        plan = plan_restore(archive, latest=latest)
+        if child not in plan.catalog.mapped and not any(row.shard == child and row.commands for row in plan.left_out):
+            raise Violation("losses", f"a restore silently omits the archived commands of shard {child}")
+    stage.resume_uploads(*world.names)
+
+
 async def _load_parent_beside_child(stage: Stage, *, is_archived: bool = True) -> ShardId:
     """Recover the parent from its archive before the split, while the child keeps its quorum. Then stall the child's leader."""
     system = (await stage.leader(SYSTEM_SHARD)).core.replicas[SYSTEM_SHARD].raft.configuration

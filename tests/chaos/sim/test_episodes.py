@@ -52,6 +52,7 @@ RARER = (
     "unsurveyed_node_joins",
     "unarchived_child_overlooked",
     "narrow_base_kept",
+    "reshipped_entries_not_audited",
     "abandoned_child_recovered",
     "fork_without_cessions",
     "unrecorded_recovery_undated",
