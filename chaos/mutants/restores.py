@@ -281,6 +281,14 @@ def file_named_again_deleted(patch: Patch) -> None:
     patch.set(retention, "parse_hint", lambda name: None)
 
 
+@mutant("retention assumes that an unreadable log object needs no files", _in("file-of-unreadable-log"), checker="archives")
+def files_of_unreadable_log_expire(patch: Patch) -> None:
+    def parts(*arguments: Any) -> Any:
+        return before(*arguments) or []
+
+    before = patch.set(retention, "_parts", parts)
+
+
 @mutant("retention lets a base from an abandoned run replace older ones", _in("abandoned-base-retained"), checker="archives")
 def abandoned_base_replaces_others(patch: Patch) -> None:
     patch.set(retention, "parse_hint", lambda name: None)

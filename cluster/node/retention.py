@@ -121,9 +121,9 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
         parts = _parts(store, cluster, name)
         for part in parts or ():
             _check_known(known, name, part.shard, part.line, day)
-        if parts is not None and needed.has_log(parts):
+        if parts is None or needed.has_log(parts):
             needed = needed.with_log_of(day)
-        elif parts is not None:
+        else:
             logs.append(name)
         yield name, False
     for base in bases:
@@ -207,5 +207,5 @@ def _parts(store: ObjectStore, cluster: str, name: str) -> list[LogPart] | None:
                 return decode_parts(name, store.start(name, size), cluster)
             except ObjectGone:  # another node has just deleted it
                 return None
-    _warn(ArchiveDamaged(f"{name} cannot be read, so it is kept, including any erased commands in it", object=name))
+    _warn(ArchiveDamaged(f"{name} cannot be read, so it is kept with all later large files, even erased data", object=name))
     return None

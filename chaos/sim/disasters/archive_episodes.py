@@ -367,6 +367,20 @@ async def file_in_covered_gap(stage: Stage) -> None:
     await _resume_and_check_file(stage)
 
 
+async def file_of_unreadable_log(stage: Stage) -> None:
+    """Only the log references a large file, and is unreadable while retention runs. The operator then replaces the objects."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    await _ship_only_file(stage)
+    before = set(objects)
+    await _resume_and_check_file(stage)
+    logs = {path: body for path, body in objects.items() if path not in before and path.partition("/")[2].startswith(LOGS)}
+    objects |= dict.fromkeys(logs, b"damaged")
+    _run_retention_days_later(stage)
+    objects |= logs
+    if not verify(world.stores.archive_of(world.machines.cluster)).files:
+        raise Violation("archives", "retention has kept an unreadable log object, but deleted the file that it references")
+
+
 async def _ship_only_file(stage: Stage) -> None:
     """Make an idle shard reference a large file, and archive the file but not the command."""
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
