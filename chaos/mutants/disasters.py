@@ -29,7 +29,7 @@ from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
 from cluster.restore.survivors import ArchiveSource
-from cluster.shard import applying, salvage
+from cluster.shard import applying
 from cluster.shard.apply import heals
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.halts import Progress
@@ -309,9 +309,9 @@ def corrupt_reserve_erased_early(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "set_aside_corrupt", lambda recovery, order: None)
 
 
-@mutant("an unreadable checkpoint hides the timeline of its copy", _in("corrupt-reserve-after-fork"), checker="losses")
+@mutant("corruption hides the timeline of a copy", _in("reserve-of-unknown-line"), checker="losses")
 def line_of_corrupt_copy_unknown(patch: Patch) -> None:
-    patch.set(salvage, "_line_of", lambda log: 0)
+    patch.set(SurvivingReplica, "may_hide_line", False)
 
 
 @mutant("a plan does not name a ceded range that gets no reserve", _in("cession-beside-wider-reserve"), checker="losses")

@@ -244,7 +244,8 @@ class Sources:
         Raises NothingSurvives instead if a restart may make that replica the source, or if the archive would replace it.
         """
         for node, replica in self.replicas(order.shard).items():
-            if replica.line == order.extent.line and replica.damaged_through > order.kept[1]:
+            # The unusable entries may include the fork of the source's timeline.
+            if replica.line <= order.extent.line and replica.damaged_through > order.kept[1]:
                 order = _warned_of_corrupt_log(order, node, replica)
             if not replica.has_more_than(order.extent):
                 continue

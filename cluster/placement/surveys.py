@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 
@@ -166,6 +166,11 @@ class SurvivingReplica:
         """Whether no recovery can continue from it, even after a restart."""
         return bool(self.unwell) and not (self.halted_at or self.needs_restart)
 
+    @property
+    def may_hide_line(self) -> bool:
+        """Whether `line` is only a lower bound, because the evidence of a later timeline may be unreadable."""
+        return self.stopped and self.is_corrupt
+
     def has_more_than(self, other: Extent) -> bool:
         """Return whether its log or checkpoints may include a committed entry that another copy does not have."""
         committed = max(self.commit_index, self.applied, self.saved)
@@ -194,6 +199,8 @@ class StoredCopy:
         replica, line = self.replica, source.extent.line
         if not replica.extent.index:
             return False
+        if replica.may_hide_line:
+            replica = replace(replica, line=max(replica.line, line))
         if replica.shard == source.shard or self.start == source.log_start:
             return replica.has_more_than(source.extent)
         if self.start > source.log_start:  # the source is an ancestor, from which a loaded replica may have come

@@ -268,6 +268,15 @@ async def base_over_corrupt_reserve(stage: Stage) -> None:
 
 async def corrupt_reserve_after_fork(stage: Stage) -> None:
     """A shard that was recovered before leaves two reserves. N1 has the newer one, in which one checkpoint is unreadable."""
+    await _damage_newer_reserve(stage, hides_line=False)
+
+
+async def reserve_of_unknown_line(stage: Stage) -> None:
+    """Like `corrupt_reserve_after_fork`, but the log's metadata is unreadable too, so nothing shows the reserve's timeline."""
+    await _damage_newer_reserve(stage, hides_line=True)
+
+
+async def _damage_newer_reserve(stage: Stage, *, hides_line: bool) -> None:
     world, node = stage.world, stage.world.nodes[N1]
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
@@ -291,6 +300,10 @@ async def corrupt_reserve_after_fork(stage: Stage) -> None:
     stage.destroy(N5)
     record = keys.record(prefix, DocumentId(SPACE, KEYS[0]))
     node.disk.flip_bit(Family.RECORDS, world.streams.named("disasters/damage"), [record])
+    if hides_line:
+        first, last, snapshot = keys.term_start(FIRST, 0), keys.term_start(FIRST, keys.INDEX_MAX), keys.SHARD_SNAPSHOT
+        needed = [key for key in node.disk.keys(Family.META) if first <= key <= last or key == keys.shard_meta(FIRST, snapshot)]
+        node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), needed)
     stage.restart(N1, N4)
     await until(lambda: node.up and world.nodes[N4].up)
     await _expect_forfeit(stage, FIRST, (N2, N3, N5), "the newest commands")

@@ -125,6 +125,12 @@ def test_a_corrupt_reserve_with_more_of_a_child_than_the_archive_is_named():
         assert "n1 has entries of shard 1 up to 20, but cannot serve (bad checksum)" in child.caution
 
 
+def test_entries_after_a_corrupt_fork_entry_are_named():
+    source = survey(reserve(20, line=1))
+    other = replace(source, node="n4", replicas=(reserve(9, damaged_through=30),))
+    assert "n4 is corrupt: its entries 10 to 30 are deleted" in plan_recovery([source, other], LOST).shards[0].caution
+
+
 def test_each_copy_with_more_than_the_source_is_named_once():
     source = survey(reserve(20))
     halted, corrupt = reserve(21, unwell="halted", halted_at=15), reserve(900, unwell="bad checksum", line=1)
