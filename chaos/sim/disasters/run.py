@@ -64,12 +64,14 @@ class _Phases:
         world.marks["episodes"] += 1
         operator.present = traffic.changes = False
         operator.impatience = 0.0  # scripts wait for a recovery to finish, which an interrupted command may never report
+        world.sites.keeps_leaders = True
         script = world.loop.begin(EPISODES[episode].script(Stage(world, traffic, operator)))
         if not await self._within(world.plan.repair_ms, script.done):
             what = f"the episode {episode} has not ended in {world.plan.repair_ms:.0f} ms: {operator.trouble}"
             raise world.owners.overlap() or Violation("repairs", what)
         operator.present = traffic.changes = True
         operator.impatience = world.plan.impatience
+        world.sites.keeps_leaders = False
 
     async def _repaired(self) -> None:
         """Wait until `moot status` reports a healthy cluster and every document accepts commands."""
