@@ -100,6 +100,11 @@ def reshipped_entries_not_audited(patch: Patch) -> None:
     patch.set(omissions._Audit, "_last_copy", lambda audit, shard, lineage: lineage.fork)
 
 
+@mutant("a stale range replaces a base before a gap", _in("stale-range-beside-gap"), checker="losses")
+def gap_hidden_by_stale_range(patch: Patch) -> None:
+    patch.set(restore, "refuse_gaps", lambda *arguments: None)
+
+
 @mutant("a recovery trusts a shard map from before another", _in("abandoned-child-recovered"), checker="losses")
 def abandoned_child_recovered(patch: Patch) -> None:
     patch.set(survivors, "successors_of", lambda *arguments: {})

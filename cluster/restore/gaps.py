@@ -9,7 +9,7 @@ One kind of gap needs no flag: the gap between a timeline and the first base of 
 from __future__ import annotations
 
 from collections import ChainMap
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, pairwise
 
@@ -57,6 +57,14 @@ def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> None:
     catalog.cuts = cuts
 
 
+def refuse_gaps(catalog: Catalog, system: SystemDocument) -> None:
+    """Raise ArchiveDamaged if a gap follows a shard's base. An ancestor's older copy must not replace that base."""
+    newest, missing = catalog.pasts()
+    based = {shard: past for shard, past in _based(catalog, missing).items() if past.base and past.base.name.shard == shard}
+    for shard in sorted(based.keys() & starts_of(catalog, system.metadata, based | newest).keys()):
+        raise ArchiveDamaged(missing[shard], object=f"shard {shard}")
+
+
 def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
     """Lower the cuts until every hash has the newest complete source that a recovery would choose. Raises ArchiveDamaged.
 
@@ -69,9 +77,7 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
         cuts, newest = dict(catalog.cuts), catalog.pasts()[0]
         # If a split lies in a gap, only a base reveals the child. That base may precede a gap too.
         gapped = [shard for shard in map(ShardId, catalog.shards) if shard not in newest and shard not in catalog.divisions]
-        based = {
-            shard: past for shard in gapped for past in sorted(_earlier(catalog, shard), key=_place) if past.base is not None
-        }
+        based = _based(catalog, gapped)
         starts, ranges = starts_of(catalog, system.metadata, based | newest), ArchivedRanges(catalog, system.ranges)
         pasts = {
             history: past
@@ -92,6 +98,11 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
                 catalog.before_gaps.setdefault(order.shard, pasts[source].time_ms)
             else:
                 _end_with(catalog, source.shard, pasts[source])
+
+
+def _based(catalog: Catalog, shards: Iterable[ShardId]) -> dict[ShardId, RestoreSource]:
+    """Return, for these shards, the newest source at a lower cut that starts at a base."""
+    return {shard: past for shard in shards for past in sorted(_earlier(catalog, shard), key=_place) if past.base is not None}
 
 
 def _narrow_bases(catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, past: RestoreSource | None, end: int) -> list[Base]:

@@ -37,7 +37,7 @@ from cluster.restore.consistency import LeftOut, commands_of, end_at_cut, end_at
 from cluster.restore.dependencies import Lacks, Load, documents_of, find_lacks, listed_files
 from cluster.restore.erased import Erased, erased_later, without
 from cluster.restore.fallback import exclude_damaged, fall_back
-from cluster.restore.gaps import end_before_lone_bases, end_ranges_before_gaps, end_system_before_gap
+from cluster.restore.gaps import end_before_lone_bases, end_ranges_before_gaps, end_system_before_gap, refuse_gaps
 from cluster.restore.layout import arrange, superseded_shards
 from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_metadata
 from cluster.restore.omissions import unreported
@@ -213,6 +213,8 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
         end_before_lone_bases(catalog, system)
     if before_gaps:
         end_ranges_before_gaps(catalog, system)
+    else:
+        refuse_gaps(catalog, system)
     arranged = partial(arrange, catalog, system, superseded_shards(archive, catalog, system))
     ending = (end_at_latest if latest else end_at_cut)(archive, catalog, arranged, system.metadata)
     shard_map, pasts = ending.layout.shard_map, ending.layout.pasts

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
@@ -9,6 +11,7 @@ from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_an
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.archive.names import BASES
+from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import plan_restore
@@ -69,13 +72,34 @@ async def child_archived_after_recovery(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def _load_parent_beside_child(stage: Stage, *, is_archived: bool = True) -> ShardId:
-    """Recover the parent from its archive before the split, while the child keeps its quorum. Then stall the child's leader."""
+async def stale_range_beside_gap(stage: Stage) -> None:
+    """The parent's stale range covers a child whose base has commands that no log object has, and is followed by a gap."""
+    world = stage.world
+    child = await _load_parent_beside_child(stage, unlogged=[LAST_KEY])
+    await stage.cut_log(child)
+    stage.stall_uploads(N5, prefix=BASES)
+    archive = world.stores.archive_of(world.machines.cluster)
+    await until(lambda: child not in read_catalog(archive).pasts()[0])
+    for latest in (True, False):
+        with suppress(ArchiveDamaged):
+            if child not in plan_restore(archive, latest=latest).catalog.mapped:
+                raise Violation("losses", f"a restore prefers a stale range to the base of shard {child}")
+    if child not in plan_restore(archive, latest=True, before_gaps=True).catalog.mapped:
+        raise Violation("losses", f"--before-gaps omits the base of shard {child}")
+    stage.resume_uploads(*world.names)
+
+
+async def _load_parent_beside_child(stage: Stage, *, is_archived: bool = True, unlogged: Sequence[str] = ()) -> ShardId:
+    """Recover the parent from its archive before the split, while the child keeps its quorum. Then stall the child's leader.
+
+    unlogged: the documents to write just before the split, when the parent no longer uploads its log.
+    """
     system = (await stage.leader(SYSTEM_SHARD)).core.replicas[SYSTEM_SHARD].raft.configuration
     voters = [node for replica, node in system.places if replica in system.voters]  # five of the six nodes
     kept, lost = (N6, N1) if N6 in voters else (N1, N6)
     await elect_and_archive(stage, system=kept)
     stage.stall_uploads(N2)
+    await stage.write(unlogged)
     child = await stage.split(PARENT, MIDDLE)
     silent = [N2] if is_archived else [N2, N5]
     stage.stall_uploads(*silent)

@@ -54,6 +54,7 @@ RARER = (
     "unarchived_child_overlooked",
     "narrow_base_kept",
     "reshipped_entries_not_audited",
+    "gap_hidden_by_stale_range",
     "abandoned_child_recovered",
     "fork_without_cessions",
     "unrecorded_recovery_undated",
