@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from cluster.errors import InvalidRequest
+from cluster.gateway.frames import Send
 from cluster.gateway.limits import NUMBER_MAX
 from cluster.gateway.session import Session
 from cluster.http2.untaken import READ_BYTES, WRITE_BYTES, Backlog
@@ -74,6 +75,17 @@ class AnonymousSessionThrottle:
         self._waiting.append(frame.SerializeToString())
         self._waiting_bytes += len(self._waiting[-1])
 
+    def take_send(self, request: Send) -> bool:
+        """Like `Session.take_send`, but also return False if the message has to wait."""
+        if not (self.is_empty and self._backlog.has_room(WRITE_BYTES) and self._session.take_send(request)):
+            return False
+        self._reserve(request.id, WRITE_BYTES)
+        return True
+
+    def _reserve(self, identifier: int, size: int) -> None:
+        self._open.add(identifier)
+        self._backlog.expect((self, identifier), size)
+
     def count(self) -> bool:
         """Update the budget after events were queued or written. Returns whether `go_on` can make progress."""
         for identifier in [each for each in self._open if not self._session.awaits(each)]:
@@ -97,8 +109,7 @@ class AnonymousSessionThrottle:
             else:
                 frame, identifier, size = self._next
                 if size:
-                    self._open.add(identifier)
-                    self._backlog.expect((self, identifier), size)
+                    self._reserve(identifier, size)
                 self._session.take(frame)
             self._next = next(self._rest, None)
 

@@ -18,6 +18,7 @@ from cluster.documents.declaration.presence import PRESENCE_BYTES_MAX
 from cluster.documents.state.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS
 from cluster.documents.views.arguments import ARGUMENTS_BYTES_MAX
 from cluster.errors import InvalidRequest, TooLarge
+from cluster.gateway.frames import Send
 from cluster.gateway.identity import key_of_call
 from cluster.gateway.limits import (
     IDEMPOTENCY_KEY_BYTES_MAX,
@@ -172,18 +173,31 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
         operation = read_operation(document, read.consistency, _at_least(read), principal, read.arguments, read.blob)
         operation.id = request.id
         return operation
+    sequence, acked_through = request.sequence, request.acked_through
+    _check_write(payload, payload_bytes_max, sequence, acked_through)
+    return Operation(request.id, _WRITES[kind], space, key, principal, channel, payload, session, sequence, acked_through)
+
+
+def json_send_operation(request: Send, principal: str, session: bytes, payload_bytes_max: int) -> Operation:
+    """Like `session_operation`, for a `send` that was decoded directly from JSON."""
+    space, key, channel = request.document.space, request.document.key, request.send.channel
+    payload, sequence, acked_through = bytes(request.send.payload), request.sequence, request.acked_through
+    check_space(space)
+    check_key(key)
+    check_channel(channel)
+    _check_write(payload, payload_bytes_max, sequence, acked_through)
+    return Operation(request.id, _SEND, space, key, principal, channel, payload, session, sequence, acked_through)
+
+
+def _check_write(payload: bytes, payload_bytes_max: int, sequence: int, acked_through: int) -> None:
     if len(payload) > payload_bytes_max:
         raise payload_too_large(payload, payload_bytes_max)
-    sequence = request.sequence
-    acked_through = request.acked_through
-    if not acked_through < sequence <= NUMBER_MAX:
+    if not 0 <= acked_through < sequence <= NUMBER_MAX:
         raise InvalidRequest(
             "a write's `sequence` must be at least 1 and greater than its `acked_through`",
             sequence=sequence,
             acked_through=acked_through,
         )
-    number = _WRITES[kind]
-    return Operation(request.id, number, space, key, principal, channel, payload, session, sequence, acked_through)
 
 
 def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operation]:

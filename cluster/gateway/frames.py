@@ -34,7 +34,7 @@ from typing import Any, Final
 import msgspec
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
-from msgspec import Raw
+from msgspec import Raw, Struct
 
 from cluster.errors import InvalidRequest, TooLarge
 from cluster.gateway.grpc_errors import fill_error
@@ -51,6 +51,9 @@ ELEMENTS_MAX: Final = 1024
 HELLO: Final = b"{}"
 """The liveness probe, and also its reply."""
 
+_RESULT: Final = b'{"reply":{"id":%d,"position":{"epoch":%d,"index":%d},"payload":%b}}'
+_PATCH: Final = b'{"delta":{"watch":%d,"position":{"epoch":%d,"index":%d},"base":{"epoch":%d,"index":%d},"patch":%b}}'
+
 _encode = msgspec.json.encode
 _members = msgspec.json.Decoder(dict[str, Raw]).decode
 _elements = msgspec.json.Decoder(list[Raw]).decode
@@ -62,6 +65,41 @@ _scalars: Final = {
     FieldDescriptor.CPPTYPE_BOOL: msgspec.json.Decoder(bool).decode,
     FieldDescriptor.CPPTYPE_STRING: msgspec.json.Decoder(str).decode,
 }
+
+
+class _Document(Struct, forbid_unknown_fields=True, gc=False):
+    space: str
+    key: str
+
+
+class _Message(Struct, forbid_unknown_fields=True, gc=False):
+    channel: str
+    payload: Raw
+
+
+class Send(Struct, forbid_unknown_fields=True, gc=False):
+    """A `send` operation that was decoded directly from JSON. Its fields are those of `Operation` in documents.proto."""
+
+    id: int
+    document: _Document
+    sequence: int
+    send: _Message
+    acked_through: int = 0
+
+
+class _SendFrame(Struct, forbid_unknown_fields=True, gc=False):
+    operations: tuple[Send]
+
+
+_send_frame = msgspec.json.Decoder(_SendFrame).decode
+
+
+def decode_send(text: bytes) -> Send | None:
+    """Decode the most common frame, a single `send`, without protobuf. Returns None for any other frame."""
+    try:
+        return _send_frame(text).operations[0]
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
 
 
 def decode_request(text: bytes) -> tuple[wire.SessionRequest, dict[str, str]]:
@@ -160,17 +198,19 @@ def encode_events(events: Sequence[Reply | Delta]) -> bytes:
 
 
 def _reply(reply: Reply) -> bytes:
+    if reply.failure is None and reply.payload:
+        return _RESULT % (reply.id, reply.epoch, reply.index, reply.payload)
     parts = [b'"id":%d' % reply.id]
     if reply.failure is None or reply.epoch or reply.index:
         parts.append(_position(b"position", reply.epoch, reply.index))
     if reply.failure is not None:
         parts.append(b'"error":' + encode_error(reply.failure))
-    elif reply.payload:
-        parts.append(b'"payload":' + reply.payload)
     return b'{"reply":{%b}}' % b",".join(parts)
 
 
 def _delta(delta: Delta) -> bytes:
+    if not (delta.reset or delta.failure or delta.arguments or delta.from_arguments or delta.code or delta.emitted):
+        return _PATCH % (delta.watch, delta.epoch, delta.index, delta.from_epoch, delta.from_index, delta.body)
     parts = [b'"watch":%d' % delta.watch, _position(b"position", delta.epoch, delta.index)]
     if delta.arguments:
         parts.append(b'"arguments":%d' % delta.arguments)

@@ -30,6 +30,7 @@ from cluster.errors import ClusterError, InvalidRequest, Overloaded, TooLarge
 from cluster.gateway.backend import Backend, Stream
 from cluster.gateway.codec import (
     arguments_operation,
+    json_send_operation,
     payload_too_large,
     present_operation,
     send_run,
@@ -47,6 +48,7 @@ from cluster.session.operations import Delta, Operation, Reply
 from cluster.v1 import documents_pb2 as wire
 
 if TYPE_CHECKING:
+    from cluster.gateway.frames import Send
     from cluster.gateway.stream_token import StreamToken
 
 _encode = msgspec.json.encode
@@ -117,6 +119,8 @@ class Session:
         self._identity = b""
         self.takes_runs = False
         """Whether the client supports run-encoded replies."""
+        self.write_through: Callable[[list[Reply | Delta]], None] | None = None
+        """Writes one frame of events immediately. While a connection sets it, events bypass an empty queue."""
         self._stream: Stream | None = None
         self._open: set[int] = set()
         self._watches: dict[int, _Watch] = {}
@@ -177,6 +181,7 @@ class Session:
 
     def lost(self) -> None:
         """Handle the loss of the connection. Operations and watches stay open, so that the client can resume."""
+        self.write_through = None
         self.left = {*self._open, *self._watches}
         waiting, self._outgoing, self._outgoing_bytes = self._outgoing, [], 0
         self._much_since_ms = 0
@@ -197,6 +202,7 @@ class Session:
             self._stream.close()
             self._stream = None
         self._outgoing = []
+        self.write_through = None
         self._arrived = self._failed = _nobody  # break the reference cycle with the connection
 
     # -- requests ----------------------------------------------------------------------------------------------------
@@ -278,6 +284,23 @@ class Session:
             self._stream.submit(submitted)
         for grant in grants:  # last, because the frame may open their watches
             self._grant(grant.id, grant.grant.credit_bytes)
+
+    def take_send(self, request: Send) -> bool:
+        """Submit a single message. If it must be rejected, change nothing and return False; `take` reports the cause."""
+        identifier, limits, open_operations = request.id, self._limits, self._open
+        if identifier in open_operations or identifier in self._watches or not 0 < identifier <= NUMBER_MAX:
+            return False
+        if len(open_operations) >= limits.open_operations_max:
+            return False
+        try:
+            self._caller.check(request.document.space)
+            operation = json_send_operation(request, self._principal, self._identity, limits.payload_bytes_max)
+        except ClusterError:
+            return False
+        assert self._stream is not None
+        open_operations.add(identifier)
+        self._stream.submit([operation])
+        return True
 
     def _take_run(self, run: wire.SendRun) -> list[Operation]:
         """Expand a run into operations, and reject those that cannot be submitted. Raises InvalidRequest to end the stream."""
@@ -417,32 +440,37 @@ class Session:
         taken: the bytes that other sessions already occupy in the frame. If it is not 0, no event may fit.
         """
         size_max = self._limits.response_frame_bytes - taken
-        open_operations = self._open
-        watches = self._watches
         size = 0
         end = 0
         for event in self._outgoing:
             event_size = _size_of(event)
             if (size or taken) and size + event_size > size_max:
                 break
-            if isinstance(event, Reply):
-                open_operations.discard(event.id)
-                if watches and (watch := watches.get(event.id)) is not None:
-                    if watch.ending or event.failure is not None:
-                        self._forget(event.id)
-                    elif self._stream is not None:
-                        event.payload = Stateless(_encode(self._stream.connection(self._principal, event.id)))
-            elif (watch := watches.get(event.watch)) is not None:
-                watch.credit -= event.credit_bytes
-                if event.failure is not None:
-                    self._forget(event.watch)
             size += event_size
             end += 1
         events = self._outgoing
         self._outgoing = events[end:]  # usually empty
         if self._outgoing:
             del events[end:]
+        self._settle(events)
         return events, size
+
+    def _settle(self, events: list[Reply | Delta]) -> None:
+        """Complete the operations and charge the watches of events that are about to be written."""
+        watches = self._watches
+        for event in events:
+            if isinstance(event, Delta):
+                if (watch := watches.get(event.watch)) is not None:
+                    watch.credit -= event.credit_bytes
+                    if event.failure is not None:
+                        self._forget(event.watch)
+                continue
+            self._open.discard(event.id)
+            if watches and (watch := watches.get(event.id)) is not None:
+                if watch.ending or event.failure is not None:
+                    self._forget(event.id)
+                elif self._stream is not None:
+                    event.payload = Stateless(_encode(self._stream.connection(self._principal, event.id)))
 
     def written(self, size: int) -> None:
         """Record that a frame with `size` bytes of events has been written."""
@@ -452,10 +480,16 @@ class Session:
             self._much_since_ms = 0
 
     def _deliver(self, batch: list[Reply | Delta]) -> None:
-        """Queue the events that one turn of the backend produced for this stream. Never blocks."""
+        """Write or queue the events that one turn of the backend produced for this stream. Never blocks."""
         if self.left:
             batch = [event for event in batch if not self._drops(event)]
-        if batch:
+        if not batch:
+            return
+        write = None if self._outgoing else self.write_through
+        if write is not None and (len(batch) == 1 or sum(map(_size_of, batch)) <= self._limits.response_frame_bytes):
+            self._settle(batch)
+            write(batch)
+        else:
             self._put(batch)
 
     def _drops(self, event: Reply | Delta) -> bool:

@@ -14,7 +14,7 @@ from typing import Final
 
 from websockets.datastructures import Headers
 from websockets.exceptions import PayloadTooBig
-from websockets.frames import CloseCode, Frame, Opcode
+from websockets.frames import Frame, Opcode, apply_mask  # type: ignore[attr-defined]
 from websockets.http11 import Request
 from websockets.protocol import State
 from websockets.server import ServerProtocol
@@ -27,11 +27,13 @@ FRAMES_MAX: Final = 4096
 
 Real operations are too long to reach it, but empty frames could block the node for half a second.
 """
-_PART_BYTES: Final = 4096
-"""Input is fed to the library in chunks of this size, so that it parses only a few frames before they are counted."""
 
 _FIN: Final = 0x80
 """The bit that marks the last frame of a message."""
+_WHOLE_TEXT: Final = int(_FIN | Opcode.TEXT)
+"""The first byte of a frame that holds a whole text message."""
+_MASKED: Final = 0x80
+_MASK_BYTES: Final = 4
 
 _log: Final = logging.getLogger(__name__)
 _log.setLevel(logging.WARNING)  # at lower levels it logs frames, and a session's first frame contains a token
@@ -60,14 +62,36 @@ def frame(opcode: Opcode, payload: bytes) -> bytes:
 class Incoming:
     """A parser for the WebSocket frames that a client sends on one connection after the handshake.
 
+    Nearly every frame is a whole text message that arrives in one read. The parser unmasks such a frame itself, and passes all
+    others to the library, which validates them.
+
     message_bytes_max: the size limit of one message.
+    has_answers: whether the library has had input since the last call of `answers`. Only such input changes `held_bytes` or
+    `is_closed`.
     """
 
-    __slots__ = ("_message", "_message_bytes_max", "_protocol")
+    __slots__ = (
+        "_fragmented",
+        "_header",
+        "_message",
+        "_message_bytes_max",
+        "_missing",
+        "_protocol",
+        "_stopped",
+        "has_answers",
+    )
 
     def __init__(self, message_bytes_max: int) -> None:
         self._message_bytes_max = message_bytes_max
         self._message = bytearray()
+        self._header = b""
+        """The start of a frame whose length has not arrived yet."""
+        self._missing = 0
+        """The bytes that the library still needs to complete its current frame."""
+        self._fragmented = False
+        self._stopped = False
+        """Whether the client has closed the connection or violated the protocol."""
+        self.has_answers = False
         self._protocol = ServerProtocol(state=State.OPEN, max_size=message_bytes_max, logger=_log)
 
     @property
@@ -87,23 +111,43 @@ class Incoming:
 
     def receive(self, data: bytes) -> Iterator[bytes]:
         """Yield the messages that `data` completes. Raises InvalidRequest or TooLarge, after which input is ignored."""
+        if self._header:
+            data, self._header = self._header + data, b""
+        at, size, frames = 0, len(data), 0
+        while at < size and not self._stopped:
+            if not self._missing:
+                if (frames := frames + 1) > FRAMES_MAX:
+                    self._stopped = True
+                    raise InvalidRequest(f"more than {FRAMES_MAX} frames arrived in one read")
+                if (bounds := _payload_bounds(data, at)) is None:
+                    self._header = data[at:]
+                    return
+                start, end = bounds
+                is_whole = data[at] == _WHOLE_TEXT and data[at + 1] & _MASKED and end <= size
+                if is_whole and end - start <= self._message_bytes_max and not self._fragmented:
+                    yield apply_mask(data[start:end], data[start - _MASK_BYTES : start])
+                    at = end
+                    continue
+                self._missing = end - at
+            part = data[at : at + self._missing]
+            at += len(part)
+            self._missing -= len(part)
+            yield from self._parse(part)
+
+    def _parse(self, part: bytes) -> Iterator[bytes]:
+        """Pass all or part of one frame to the library, and yield the message if the frame completes one."""
         protocol = self._protocol
-        taken = 0
-        for start in range(0, len(data), _PART_BYTES):
-            protocol.receive_data(data[start : start + _PART_BYTES])
-            arrived = protocol.events_received()
-            taken += len(arrived)
-            if taken > FRAMES_MAX:
-                protocol.fail(CloseCode.POLICY_VIOLATION)
-                raise InvalidRequest(f"more than {FRAMES_MAX} frames arrived in one read")
-            for each in arrived:
-                assert isinstance(each, Frame), "the handshake is over"
-                if (message := self._joined(each)) is not None:
-                    yield message
-            if isinstance(protocol.parser_exc, PayloadTooBig):
-                raise TooLarge(f"a frame must be at most {self._message_bytes_max} bytes", limit="frame_bytes_max")
-            if protocol.parser_exc is not None:
-                raise InvalidRequest(f"invalid WebSocket frame: {protocol.parser_exc}")
+        protocol.receive_data(part)
+        self.has_answers = True
+        self._stopped = protocol.parser_exc is not None or self.is_closed
+        for each in protocol.events_received():
+            assert isinstance(each, Frame), "the handshake is over"
+            if (message := self._joined(each)) is not None:
+                yield message
+        if isinstance(protocol.parser_exc, PayloadTooBig):
+            raise TooLarge(f"a frame must be at most {self._message_bytes_max} bytes", limit="frame_bytes_max")
+        if protocol.parser_exc is not None:
+            raise InvalidRequest(f"invalid WebSocket frame: {protocol.parser_exc}")
 
     def _joined(self, part: Frame) -> bytes | None:
         """Add a frame to the current message, and return the message if it is complete."""
@@ -112,7 +156,8 @@ class Incoming:
         if part.opcode not in (Opcode.TEXT, Opcode.CONT):
             return None
         self._message += part.data
-        if not part.fin:
+        self._fragmented = not part.fin
+        if self._fragmented:
             return None
         message = bytes(self._message)
         self._message.clear()
@@ -120,4 +165,22 @@ class Incoming:
 
     def answers(self) -> bytes:
         """The protocol's automatic replies: Pong frames, and the echo of the client's Close frame."""
+        self.has_answers = False
         return b"".join(self._protocol.data_to_send())
+
+
+def _payload_bounds(data: bytes, at: int) -> tuple[int, int] | None:
+    """Return the start and end of the payload of the frame at `at`, or None if its length has not arrived yet."""
+    start = at + 2
+    if start > len(data):
+        return None
+    second = data[at + 1]
+    length = second & 0x7F
+    if length >= 126:
+        start += 2 if length == 126 else 8
+        if start > len(data):
+            return None
+        length = int.from_bytes(data[at + 2 : start], "big")
+    if second & _MASKED:
+        start += _MASK_BYTES
+    return start, start + length

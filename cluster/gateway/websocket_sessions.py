@@ -75,17 +75,17 @@ WRITE_BUFFER_BYTES: Final = 64 * 1024
 class _Repeated:
     """A cache of the last WebSocket frame that held a single event. Thousands of viewers of one document get the same frame."""
 
-    event: Reply | Delta | None = None
+    events: Sequence[Reply | Delta] | None = None
     frame = b""
 
 
 def frame_of(events: Sequence[Reply | Delta]) -> bytes:
     """Encode events as a WebSocket frame."""
-    if len(events) == 1 and events[0] == _Repeated.event:
+    if events == _Repeated.events:
         return _Repeated.frame
     frame = websocket_protocol.frame(Opcode.TEXT, frames.encode_events(events))
     if len(events) == 1 and len(frame) <= REPEATED_BYTES_MAX:
-        _Repeated.event, _Repeated.frame = events[0], frame
+        _Repeated.events, _Repeated.frame = [events[0]], frame
     return frame
 
 
@@ -267,13 +267,8 @@ class WebSocketConnection:
                 self._take(text)
             if self._throttle is not None and not self._over:
                 self._ration(self._throttle)
-            if self._incoming.held_bytes != self._held_bytes:
-                self._hold(self._incoming.held_bytes)
-            if answers := self._incoming.answers():
-                self._transport.write(answers)
-            if self._incoming.is_closed:
-                self._end_soon(returning=self._incoming.close_code == RETURNING)
-                self._transport.close()
+            if self._incoming.has_answers:
+                self._follow_protocol()
         except ClusterError as error:
             failure = failure_of(error)
             if isinstance(error, Unauthenticated) and (cause := error.details.get("cause")):
@@ -286,6 +281,16 @@ class WebSocketConnection:
         finally:
             self._taking = False
         self._flush()
+
+    def _follow_protocol(self) -> None:
+        """Account for an incomplete message, and respond to control frames."""
+        if self._incoming.held_bytes != self._held_bytes:
+            self._hold(self._incoming.held_bytes)
+        if answers := self._incoming.answers():
+            self._transport.write(answers)
+        if self._incoming.is_closed:
+            self._end_soon(returning=self._incoming.close_code == RETURNING)
+            self._transport.close()
 
     def _ration(self, throttle: AnonymousSessionThrottle) -> None:
         throttle.go_on()
@@ -310,7 +315,7 @@ class WebSocketConnection:
 
     def pause_writing(self) -> None:
         """Stop writing and reading while the socket's write buffer is full."""
-        self._writable = False
+        self._set_writable(False)
         if self._backlog is not None:
             self._backlog.transport.pause()
         self._transport.pause_reading()
@@ -319,11 +324,16 @@ class WebSocketConnection:
         """Resume writing and reading."""
         if self._backlog is not None and not self._backlog.transport.resume():
             return
-        self._writable = True
+        self._set_writable(True)
         if not self._transport.is_closing():
             if self._throttle is None or not self._throttle.is_full:
                 self._transport.resume_reading()
             self._flush()
+
+    def _set_writable(self, writable: bool) -> None:
+        self._writable = writable
+        if self._session is not None:
+            self._session.write_through = self._write_through if writable and not self._over else None
 
     def connection_lost(self) -> None:
         """Handle the loss of the socket. The session stays resumable unless the client has closed it."""
@@ -361,6 +371,9 @@ class WebSocketConnection:
     # -- the session -------------------------------------------------------------------------------------------------
 
     def _take(self, text: bytes) -> None:
+        taker = self._throttle or self._session
+        if taker is not None and (send := frames.decode_send(text)) is not None and taker.take_send(send):
+            return
         request, metadata = frames.decode_request(text)
         if self._session is None:
             self._open(request, metadata)
@@ -392,6 +405,7 @@ class WebSocketConnection:
             self._backlog.wakes.add(self._count)
             self._transport, self._throttle = self._backlog.transport, AnonymousSessionThrottle(session, self._backlog)
         self._greet(session.open(first, self._dependencies(), self._arrived, self._fail_soon, self._proof))
+        self._set_writable(self._writable)
         if name:
             self._name = name
             sessions.keep(name, self)
@@ -428,6 +442,12 @@ class WebSocketConnection:
             events, size = session.take_events()
             self._send(frame_of([staying(event) for event in events] if self.stays else events))
             session.written(size)
+        if self._throttle is not None:
+            self._count()
+
+    def _write_through(self, events: list[Reply | Delta]) -> None:
+        if not self._transport.is_closing():
+            self._transport.write(frame_of(list(map(staying, events)) if self.stays else events))
         if self._throttle is not None:
             self._count()
 

@@ -142,7 +142,8 @@ class Streams:
         self._failover = WatchFailover(context.schedule)
         self._crowds = WatchMultiplexer()
         self._ticked_ms = 0.0
-        self._touched: set[int] = set()
+        self._touched: dict[int, None] = {}
+        """The streams with new events, in order, so that consecutive viewers of a document can share an encoded frame."""
         self._answered_here: dict[int, Callable[[int, Operation], None]] = {}
         """The local handlers for operation kinds that no single leader can serve."""
         self.clients = 0
@@ -218,7 +219,7 @@ class Streams:
             elif kind == Kind.PRESENT:
                 self._schedule.parts_called = True
                 stream.out_replies += self._presence.route(number, stream.watches, operation, groups, now_ms)
-                self._touched.add(number)
+                self._touched[number] = None
             else:
                 shard = self._router.shard_of(operation.space, operation.key)
                 if kind == Kind.WATCH:
@@ -289,14 +290,14 @@ class Streams:
         stream = self._streams.get(number)
         if stream is not None:
             stream.out_replies.append(reply)
-            self._touched.add(number)
+            self._touched[number] = None
 
     def tell(self, number: int, delta: Delta) -> None:
         """Deliver a delta that was produced locally."""
         stream = self._streams.get(number)
         if stream is not None:
             stream.out_deltas.append(delta)
-            self._touched.add(number)
+            self._touched[number] = None
 
     def grant(self, number: int, watch: int, credit_bytes: int) -> None:
         stream = self._streams.get(number)
@@ -326,7 +327,7 @@ class Streams:
             self._new_leaders = {}
         out: list[tuple[int, list[Event]]] = []
         while self._touched:
-            touched, self._touched = self._touched, set()
+            touched, self._touched = self._touched, {}
             for number in touched:
                 stream = self._streams.get(number)
                 if stream is None or not (stream.out_deltas or stream.out_replies):
@@ -353,7 +354,7 @@ class Streams:
         stream = self._streams.get(number)
         if stream is None:
             return
-        self._touched.add(number)
+        self._touched[number] = None
         try:
             self._take_answers(number, stream, node, deltas, replies, now_ms)
         except Exception as error:
@@ -367,6 +368,8 @@ class Streams:
                 self._serve_member(number, watch, now_ms)
         for delta in deltas:
             self._on_delta(number, stream, node, delta, now_ms)
+        if not replies:
+            return
         if node != self._router.node:
             replies = self._take_remote(number, stream, node, replies)
         if not (stream.watches or stream.lists or stream.arguments or stream.ended):
@@ -453,7 +456,7 @@ class Streams:
                     watch.node, watch.starved = None, True
                 break
             self._on_delta(number, self._streams[number], watch.node, delta, now_ms)
-            self._touched.add(number)
+            self._touched[number] = None
         return len(lacking)
 
     def _give_back(self, node: NodeId, number: int, watch: Watch, delta: Delta) -> None:
@@ -571,7 +574,7 @@ class Streams:
             stream.out_deltas.append(Delta(identifier, *at, *at, False, b"[]", failure))
         else:
             stream.out_replies.append(Reply(identifier, 0, 0, b"", failure))
-        self._touched.add(number)
+        self._touched[number] = None
 
     def _serve_crowds(self, now_ms: float) -> None:
         passed = 0
@@ -685,7 +688,7 @@ class Streams:
             elif change is not None or watch is None:
                 stream.lists.pop(operation.id, None)
                 stream.out_replies.append(Reply(operation.id, 0, 0, b"", failure))
-        self._touched.add(number)
+        self._touched[number] = None
 
     def _unserve(self, number: int, watch: Watch, away: Failure | None, now_ms: float) -> None:
         """Handle a watch whose leader is unreachable: redirect its client with `away`, or wait for a leader."""
@@ -757,7 +760,7 @@ class Streams:
         opening: for each watch, the operations in this batch that open it.
         """
         watch = stream.watches.get(operation.watch)
-        self._touched.add(number)
+        self._touched[number] = None
         if watch is None:
             failure = failure_of(InvalidRequest(f"no watch {operation.watch} is open"))
             stream.out_replies.append(Reply(operation.id, 0, 0, b"", failure))
