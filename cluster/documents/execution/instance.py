@@ -802,9 +802,10 @@ class DocumentInstance:
 
     def admits(self, who: Principal, channel: str = "") -> bool:
         """See runtime.Instance."""
+        if self._gate is not None and not self._evaluator.allows(self._gate, who):
+            return False
         found = self._channels.get(channel)
-        policies = (self._gate, None if found is None else found.allow)
-        return all(policy is None or self._evaluator.allows(policy, who) for policy in policies)
+        return found is None or found.allow is None or self._evaluator.allows(found.allow, who)
 
     # State and views
 

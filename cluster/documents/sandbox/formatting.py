@@ -61,7 +61,7 @@ def text_of(value: object) -> str:
     if kind is int:
         charge(4)
         return str(value)
-    return _charged(_text_of(value))
+    return _charged(str(value) if type(value) is Principal else _text_of(value))
 
 
 def _text_in_error(value: object) -> str:

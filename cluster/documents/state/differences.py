@@ -38,7 +38,7 @@ def diff(old: Any, new: Any, *, ordered: bool = True) -> Patch:
 
 def diff_at(path: Path, old: Any, new: Any, kind: StateType | None = None, *, ordered: bool = True) -> Patch:
     """Return the patch between two values at a path of a view. If `kind` is given, immutable values are replaced whole."""
-    if type(old) is not type(new):
+    if type(old) is not type(new) or (type(old) is int and old != new):
         return replacement(path, new)
     if encode(old) == encode(new):  # true differs from 1, 1 differs from 1.0, and order matters
         return []

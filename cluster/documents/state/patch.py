@@ -12,7 +12,7 @@ Operations are applied in order. An `add` to an object appends the member, unles
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -22,8 +22,11 @@ Patch = list[dict[str, Any]]
 encode = msgspec.json.Encoder().encode
 
 
-def pointer(path: Iterable[str | int]) -> str:
+def pointer(path: Sequence[str | int]) -> str:
     """Return the JSON Pointer (RFC 6901) of a path."""
+    unescaped = "/%s" * len(path) % tuple(path)
+    if "~" not in unescaped and unescaped.count("/") == len(path):
+        return unescaped
     return "".join(f"/{str(step).replace('~', '~0').replace('/', '~1')}" for step in path)
 
 

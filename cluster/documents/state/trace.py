@@ -1,8 +1,7 @@
 """`Trace`: computes the patch between two committed states of a field, in time proportional to the writes.
 
-The journaled writes identify the paths that changed and their original values. The written values are not used: new values come
-from the state. A patch therefore equals the result of `differences.diff_at` on the old and new field, regardless of how the
-handlers made the change.
+The journaled writes identify the paths that changed and their original values. Intermediate values are not used. A patch
+therefore equals the result of `differences.diff_at` on the old and new field, regardless of how the handlers made the change.
 
 There is one exception, because an editor must recognize its own edit and transform other users' edits exactly as the document
 does. If a command changes a text only through one call with a `base`, it is relaying an editor's edit. A viewer who could see
@@ -20,7 +19,7 @@ from typing import Any, Final
 from cluster.documents.state.alignment import Alignment
 from cluster.documents.state.dicts import DictType
 from cluster.documents.state.differences import ObjectChange, array_patch, diff_at, part_type, splice, text_patch
-from cluster.documents.state.journal import ADD, REMOVE, SPLICE, Changes, Path, Write
+from cluster.documents.state.journal import ADD, REMOVE, REPLACE, SPLICE, Changes, Path, Write
 from cluster.documents.state.node import snapshot
 from cluster.documents.state.patch import Patch, encode, pointer
 from cluster.documents.state.pieces import NEW, Pieces, Run
@@ -48,6 +47,27 @@ def trace_of(changes: list[Changes], field: str) -> Trace:
             if write[1][0] == field:
                 trace.follow(write, command)
     return trace
+
+
+def assignments_patch(changes: list[Changes], field: str) -> Patch | None:
+    """Return a field's patch if the commands only assigned immutable values to existing members, or else None.
+
+    The result equals that of `Trace.patch`, without the cost of a tree: no path can contain another, and none has moved.
+    """
+    olds: dict[Path, Any] = {}
+    news: dict[Path, tuple[StateType, Any]] = {}
+    for change in changes:
+        for operation, path, kind, plain, old in change.operations:
+            if path[0] == field:
+                if operation != REPLACE or kind is None or not kind.leaf or int in map(type, path):  # arrays are aligned
+                    return None
+                olds.setdefault(path, old)
+                news[path] = kind, plain
+    patch: Patch = []
+    for path in sorted(news):
+        kind, plain = news[path]
+        patch += diff_at(path, kind.to_json(olds[path]), kind.plain_to_json(plain), kind)
+    return patch
 
 
 class Trace:

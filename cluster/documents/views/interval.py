@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cluster.documents.state import Changes, StateRoot
 from cluster.documents.state.patch import Patch
-from cluster.documents.state.trace import Trace, trace_of
+from cluster.documents.state.trace import Trace, assignments_patch, trace_of
 
 
 class Interval:
@@ -34,7 +34,10 @@ class Interval:
 
     def patch(self, name: str, *, edits: bool) -> Patch:
         """Return the shared patch for viewers who see the whole field at both ends. edits: see `Trace.patch`."""
-        if (name, edits) not in self._patches:
-            root = self._root
-            self._patches[name, edits] = self.trace(name).patch((name,), root.type_of(name), root.raw(name), edits=edits)
-        return self._patches[name, edits]
+        patch = self._patches.get((name, edits))
+        if patch is None:
+            patch = assignments_patch(self.changes, name)
+            if patch is None:
+                patch = self.trace(name).patch((name,), self._root.type_of(name), self._root.raw(name), edits=edits)
+            self._patches[name, edits] = patch
+        return patch
