@@ -36,6 +36,7 @@ from cluster.session import spreading
 from cluster.session.operations import Consistency, Kind, Operation
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.proposals.in_flight import InflightProposals
+from cluster.shard.reads import fanout as fanout_module
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader, WaitingReads
 from cluster.shard.reads.watched import WatchedDocument
@@ -162,6 +163,11 @@ def watch_resumes_one_too_early(patch: Patch) -> None:
         return [*seen, *found] if found else found
 
     original = patch.set(LiveDocument, "changes_since", changes_since)
+
+
+@mutant("a delta that is copied for another viewer keeps the first viewer's watch ID")
+def copied_delta_keeps_its_watch(patch: Patch) -> None:
+    patch.set(fanout_module, "replace", lambda delta, watch: delta)
 
 
 @mutant("viewers of different visibility classes are sent the same patch")

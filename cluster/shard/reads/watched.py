@@ -153,9 +153,16 @@ class WatchedDocument:
         advances. Groups come next, so that the remaining viewers can join them.
         """
         viewers = [*self.crowds.values(), *self.viewers.values()]
-        if any(viewer.held != viewer.sight for viewer in viewers):
-            viewers.sort(key=lambda viewer: viewer.held == viewer.sight)
+        for viewer in viewers:
+            if viewer.held != viewer.sight:
+                return sorted(viewers, key=lambda each: each.held == each.sight)
         return viewers
+
+    @property
+    def is_uniform(self) -> bool:
+        """Whether a delta depends only on the viewer's position and view: there are no events, presence or watch groups."""
+        is_small = not self.crowds and len(self.viewers) < self._numbers.limits.viewers_min
+        return is_small and self.shown is None and self.live.events is None
 
     def shows_others(self, viewer: Viewer) -> bool:
         """Return whether this viewer is still registered, and is visible to the document or to other viewers."""
@@ -178,6 +185,8 @@ class WatchedDocument:
     def join_crowd(self, viewer: Viewer) -> int:
         """Add a viewer that was just served to its node's watch group. Returns the group's ID, or 0 if it does not join one."""
         limits = self._numbers.limits
+        if not self.crowds and len(self.viewers) < limits.viewers_min:
+            return 0
         if not viewer.takes_crowds or viewer.credit_bytes < limits.joining_bytes or self.shown is not None or self.told:
             return 0
         place = (viewer.stream[0], viewer.sight)

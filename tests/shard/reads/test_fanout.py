@@ -72,6 +72,18 @@ def test_viewers_of_a_class_share_one_encoded_patch(monkeypatch: pytest.MonkeyPa
     assert all(delta.body is parts.deltas[0].body for delta in parts.deltas)
 
 
+def test_a_delta_is_copied_only_to_viewers_with_credit_and_is_charged_to_them() -> None:
+    parts = watched()
+    (view,) = opened(parts, 1)
+    opened(parts, 2, credit=view.credit_bytes + 1)
+    opened(parts, 3)
+    parts.apply(parts.add("a", 5))
+    assert [(delta.watch, delta.from_index, delta.index) for delta in parts.deltas] == [(1, 1, 2), (2, 1, 2), (3, 1, 2)]
+    parts.apply(parts.add("a", 6))
+    assert [(delta.watch, delta.from_index, delta.index) for delta in parts.deltas] == [(1, 2, 3), (3, 2, 3)]
+    assert parts.fanout.at_rest
+
+
 def test_a_viewer_without_credit_is_skipped_and_catches_up_in_one_patch() -> None:
     parts = watched()
     opened(parts, 1, credit=1)
