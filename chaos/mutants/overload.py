@@ -18,6 +18,11 @@ def greedy_senders_keep_others_waiting(patch: Patch) -> None:
     patch.set(Admission, "take", lambda admission, now_ms: admission.take_all())
 
 
+@mutant("commands bypass an empty queue, whatever they cost", OVERLOADS)
+def expensive_commands_bypass_the_queue(patch: Patch) -> None:
+    patch.set(Admission, "lets_through", lambda admission, arrived, applied: admission.at_rest)
+
+
 @mutant("a leader refuses nothing, however long it would wait", OVERLOADS)
 def nothing_refused_early(patch: Patch) -> None:
     patch.set(Admission, "refuse", lambda admission, now_ms: [])

@@ -12,6 +12,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from cluster.documents.canonical_json import SMALL_BYTES
@@ -68,6 +69,8 @@ FEW = 8
 QUICK_MS = 5.0
 """An entry with few commands that is applied within this time is not charged to any sender's fair share."""
 
+_kind = attrgetter("kind")
+
 
 @dataclass(frozen=True, slots=True)
 class TrackerDependencies:
@@ -102,6 +105,7 @@ class RequestTracker:
         "_ended",
         "_fanout",
         "_in_hand",
+        "_only_commands",
         "_proposals",
         "_reader",
         "_reads",
@@ -132,6 +136,8 @@ class RequestTracker:
         self._reader = reader
         self._fanout = fanout
         self._arrived: list[tuple[StreamKey, list[Operation]]] = NO_ITEMS
+        self._only_commands = True
+        """Whether `_arrived` is known to hold nothing else. Waiting commands then need no scan in each turn."""
         self._ended: dict[StreamKey, None] = NO_ENTRIES
         """Closed streams that may still have operations in `_arrived`. Their watches are not opened."""
         self._in_hand: list[Waiting] = NO_ITEMS
@@ -148,7 +154,7 @@ class RequestTracker:
 
     @property
     def at_rest(self) -> bool:
-        """Whether no operation is waiting and no watch is open, so that nothing happens until input arrives or is applied.
+        """Whether no operation or viewer is waiting, so that nothing happens until input arrives or is applied.
 
         This is the fast path: it holds for most replicas after most events, and the node core then skips the checks below.
         """
@@ -301,6 +307,8 @@ class RequestTracker:
         if not self._arrived:
             self._arrived = []
         self._arrived.append((stream, operations))
+        if not operations or not COMMAND_KINDS.issuperset(map(_kind, operations)):
+            self._only_commands = False
 
     def close_stream(self, stream: StreamKey, *, lost: bool = False) -> None:
         """End the open and pending watches of a closed client stream. `lost` means that the stream may reconnect."""
@@ -381,22 +389,7 @@ class RequestTracker:
         time_ms: int,
         turn: ReadyBuilder,
     ) -> None:
-        commands: list[tuple[StreamKey, list[Operation]]] = []
-        for stream, operations in arrived:
-            if COMMAND_KINDS.issuperset([operation.kind for operation in operations]):
-                if operations:
-                    commands.append((stream, operations))
-                continue
-            wanted = [operation for operation in operations if operation.kind in COMMAND_KINDS]
-            if wanted:
-                commands.append((stream, wanted))
-            for operation in operations:
-                if operation.kind == Kind.WORK:
-                    self._take_work(stream, operation, turn, time_ms)
-                elif operation.kind not in COMMAND_KINDS:
-                    if operation.kind == Kind.UPLOAD:
-                        operation.arrived_ms = time_ms
-                    self._take_read(stream, operation, turn, now_ms)
+        commands = arrived if self._only_commands else self._take_others(arrived, now_ms, time_ms, turn)
         if not commands and not something_due and not self._upgrades_wait:
             return
         if self._entries_in_flight:
@@ -405,6 +398,25 @@ class RequestTracker:
             self._propose(commands, now_ms, wall_ms, turn)
             if self._creations is not None:
                 self._serve_created(turn.replies.pop(NOBODY, NO_ITEMS), turn)
+
+    def _take_others(
+        self, arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, time_ms: int, turn: ReadyBuilder
+    ) -> list[tuple[StreamKey, list[Operation]]]:
+        """Handle the operations that are not commands, and return the commands."""
+        self._only_commands = True
+        commands: list[tuple[StreamKey, list[Operation]]] = []
+        for stream, operations in arrived:
+            wanted = [operation for operation in operations if operation.kind in COMMAND_KINDS]
+            if wanted:
+                commands.append((stream, wanted))
+            for operation in operations if len(wanted) < len(operations) else ():
+                if operation.kind == Kind.WORK:
+                    self._take_work(stream, operation, turn, time_ms)
+                elif operation.kind not in COMMAND_KINDS:
+                    if operation.kind == Kind.UPLOAD:
+                        operation.arrived_ms = time_ms
+                    self._take_read(stream, operation, turn, now_ms)
+        return commands
 
     def _cancelled(self, stream: StreamKey, watch: Operation) -> None:
         """Clean up after a watch that ended before it opened. Its document may already have been notified of the connection."""
@@ -563,6 +575,8 @@ class RequestTracker:
                 return arrived
             admission = self._get_admission()
         admission.wake(now_ms)
+        if admission.lets_through(arrived, self._replica.applied):
+            return arrived
         admission.add(arrived, now_ms)
         for stream, operation, retry_after_ms in admission.refuse(now_ms):
             error = Overloaded("too many commands are queued", retry_after_ms=retry_after_ms, bound="wait_ms_max")
@@ -719,7 +733,7 @@ class RequestTracker:
             self._admission.put_back(commands, self._shared.shares.clock())
             again = [asked for asked in again if asked[1][0].kind not in COMMAND_KINDS]
         if again:
-            self._arrived = [*again, *self._arrived]
+            self._arrived, self._only_commands = [*again, *self._arrived], False
 
     # -- splits ------------------------------------------------------------------------------------------------------
 

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from operator import attrgetter
 from typing import Final
 
 from cluster.empty import NO_ITEMS
 from cluster.shard.model.document import LiveDocument, Ran
-from cluster.shard.model.usage import MESSAGE_STEPS
+from cluster.shard.model.usage import MESSAGE_STEPS, by_principal
 
 HALF_LIFE_MS: Final = 2_000.0
 UNKNOWN_MS: Final = 10.0
@@ -37,8 +36,6 @@ KNOWN_MIN: Final = 1_024
 
 Costs = Mapping[tuple[str, str], tuple[int, int]]
 """The number of executed commands and their total steps, by space and principal."""
-
-_principal, _steps = attrgetter("principal"), attrgetter("steps")
 
 
 def raised(level_ms: float, now_ms: float, by_ms: float) -> float:
@@ -132,10 +129,18 @@ class FairShareAccounting:
             account = self._spaces[name] = SpaceAccount()
         return account
 
+    def estimate_ms(self, space_name: str, principal: str) -> float:
+        """Return the expected cost of a principal's next command."""
+        space = self._spaces.get(space_name)
+        if space is None:
+            return UNKNOWN_MS
+        return space.principals.get(principal, space).each_ms or space.each_ms or UNKNOWN_MS
+
     def charge(self, now_ms: float, took_ms: float, costs: Costs) -> None:
         """Divide the time that an entry took among the senders of its commands, in proportion to their steps."""
         total = sum(steps + MESSAGE_STEPS * commands for commands, steps in costs.values())
         took_ms = max(took_ms, LEAST_MS * total / MESSAGE_STEPS)
+        by_space: dict[SpaceAccount, float] = {}
         for (space_name, principal), (commands, steps) in costs.items():
             cost_ms = took_ms * (steps + MESSAGE_STEPS * commands) / total
             space = self.space(space_name, now_ms)
@@ -144,18 +149,18 @@ class FairShareAccounting:
                 space.each_ms = _averaged(space.each_ms, cost_ms / commands)
             account.each_ms = _averaged(account.each_ms, cost_ms / commands)
             account.charge(now_ms, cost_ms)
+            by_space[space] = by_space.get(space, 0.0) + cost_ms
+        for space, cost_ms in by_space.items():
             space.charge(now_ms, cost_ms)
 
     def costs(self) -> Costs:
         """Return the commands and steps per sender in the entry that was just applied."""
         costs: dict[tuple[str, str], tuple[int, int]] = {}
         for live, ran in self.ran:
-            principals, steps, each = list(map(_principal, ran.commands)), list(map(_steps, ran.outcomes)), 1
-            if principals.count(principals[0]) == len(principals):  # the common case of one session's batch
-                principals, steps, each = principals[:1], [sum(steps)], len(principals)
-            for principal, used in zip(principals, steps, strict=True):
-                commands, before = costs.get((live.id.space, principal), (0, 0))
-                costs[live.id.space, principal] = commands + each, before + used
+            for principal, commands, steps in by_principal(ran.commands, ran.outcomes):
+                payer = live.id.space, principal
+                before = costs.get(payer)
+                costs[payer] = (commands, steps) if before is None else (before[0] + commands, before[1] + steps)
         return costs
 
 

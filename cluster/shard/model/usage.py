@@ -14,6 +14,7 @@ it waits for the next grant.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import repeat
 from operator import attrgetter
 from typing import Final
 
@@ -32,7 +33,7 @@ NAMES_MAX: Final = 1_000
 """The number of documents and principals per space whose usage is tracked individually."""
 WAIT_MS: Final = 50
 
-_principal = attrgetter("principal")
+_principal, _steps = attrgetter("principal"), attrgetter("steps")
 
 
 class Payment(Struct, frozen=True, array_like=True):
@@ -159,17 +160,13 @@ class Usage:
 
     def charge(self, document: DocumentId, commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) -> None:
         """Charge for one document's executed commands, which this node proposed."""
-        steps = [MESSAGE_STEPS + outcome.steps for outcome in outcomes]
-        total = sum(steps)
-        use = self._of(document.space)
+        use, total = self._of(document.space), 0
+        for principal, count, steps in by_principal(commands, outcomes):
+            steps += MESSAGE_STEPS * count
+            use.principals.add(principal, steps)
+            total += steps
         use.steps += total
         use.documents.add(document.key, total)
-        principals = list(map(_principal, commands))
-        if principals.count(principals[0]) == len(principals):  # the common case of one session's batch
-            use.principals.add(principals[0], total)
-        else:
-            for principal, each in zip(principals, steps, strict=True):
-                use.principals.add(principal, each)
         self._pay(document.space, total)
 
     def charge_read(self, space: str, key: str, principal: str, steps: int) -> None:
@@ -216,3 +213,13 @@ class Usage:
             raise Unavailable(
                 f"the document that tracks the balance of space {space} is not responding", retry_after_ms=WAIT_MS
             )
+
+
+def by_principal(commands: Sequence[LogCommand], outcomes: Sequence[Outcome]) -> Iterable[tuple[str, int, int]]:
+    """Return (principal, number of commands, handler steps) for executed commands. A principal may appear more than once."""
+    if len(commands) == 1:
+        return ((commands[0].principal, 1, outcomes[0].steps),)
+    principals = list(map(_principal, commands))
+    if principals.count(principals[0]) == len(principals):  # one session's batch
+        return ((principals[0], len(principals), sum(map(_steps, outcomes))),)
+    return zip(principals, repeat(1), map(_steps, outcomes))

@@ -251,6 +251,23 @@ class Admission:
         """Return whether a few more commands may bypass the queue."""
         return not self.commands and not self._own and now_ms >= self._alert_until_ms
 
+    def lets_through(self, arrived: Arrived, applied: LogIndex) -> bool:
+        """Return whether these commands may bypass the queue, because the next `take` would return all of them anyway.
+
+        That holds if no command is queued, all are expected to be cheap, and together they fit into a slice.
+        """
+        if not self.at_rest or not self._has_room(applied):
+            return False
+        work_ms, estimate = 0.0, self._shares.estimate_ms
+        for _, operations in arrived:
+            for payer, group in groupby(operations, _payer):
+                each_ms = estimate(*payer)
+                work_ms += CHEAP_SHARE * each_ms * len(list(group))
+                if each_ms >= CHEAP_MS or work_ms > SLICE_MS:
+                    return False
+        self._taken_ms = work_ms
+        return True
+
     def add(self, arrived: Arrived, now_ms: float) -> None:
         """Enqueue newly arrived commands."""
         self._rests_until_ms = -math.inf if arrived else self._rests_until_ms
@@ -323,8 +340,9 @@ class Admission:
         Commands stay queued while the log holds more than a slice of unapplied work, because they cannot be reordered once
         logged.
         """
-        if (not self.commands and not self._own) or self._rests_until_ms > -math.inf:
-            return False
+        return not self.at_rest and self._rests_until_ms == -math.inf and self._has_room(applied)
+
+    def _has_room(self, applied: LogIndex) -> bool:
         while self._ahead and self._ahead[0][0] <= applied:
             del self._ahead[0]
         return sum(work_ms for _, work_ms in self._ahead) <= SLICE_MS

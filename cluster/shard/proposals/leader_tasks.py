@@ -62,7 +62,7 @@ class LeaderTasks:
     def changed(self, live: LiveDocument) -> None:
         """Notify the tasks of a document that was loaded or changed, starting any task that it needs."""
         for kind in LEADER_TASKS:
-            if self.find(kind) is None and kind.concerns(live):
+            if kind.concerns(live) and self.find(kind) is None:
                 self.begin(kind)
         for leader_task in self._held:
             leader_task.changed(live)

@@ -389,3 +389,30 @@ def test_commands_that_take_very_long_rest_only_until_the_others_have_left():
     shares.worked(0.0, 5_000.0, 1)
     shares.worked(100.0, 1.0, 1)
     assert shares.rests_until_ms == 100.0 + HALF_LIFE_MS
+
+
+def test_commands_bypass_the_queue_only_if_it_would_release_all_of_them_at_once():
+    leader = Leader({"slow": 5.0})
+    for who in ("ann", "slow"):
+        leader.send(who)
+        leader.finish()
+
+    def bypasses(*senders, space="chat"):
+        arrived = [((NodeId("n1"), number), [command(number, who, space)]) for number, who in enumerate(senders)]
+        return leader.admission.lets_through(arrived, LogIndex(2))
+
+    assert not bypasses("ann", "slow")
+    assert not bypasses("ann", space="unknown")
+    assert not bypasses(*["ann"] * 4_000), "more than a slice"
+    for index in (3, 4):
+        assert bypasses(*["ann"] * 2_000)
+        leader.admission.proposed(LogIndex(index))
+    assert not bypasses("ann"), "the log has more than a slice of unapplied work"
+
+
+def test_no_command_bypasses_a_queued_one():
+    leader = Leader()
+    leader.send("ann")
+    leader.finish()
+    leader.send("ann")
+    assert not leader.admission.lets_through([((NodeId("n1"), 1), [command(2, "ann")])], LogIndex(1))
