@@ -21,7 +21,7 @@ from cluster.cli.reach import reached, run
 from cluster.cli.target_options import DEFAULT_FOLDER, Folder
 from cluster.client import Client
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
-from cluster.config import SHARDS_DEFAULT, SHARDS_MAX
+from cluster.config import SHARDS_MAX
 from cluster.errors import ClusterError
 from cluster.ids import Principal
 from cluster.local.connections import principal_of, way_of_local
@@ -54,8 +54,9 @@ def up(
         bool, typer.Option("--detach", help="Return once the cluster is healthy, and leave the nodes running.")
     ] = False,
     shards: Annotated[
-        int, typer.Option("--shards", help="Number of shards in a new cluster.", min=1, max=SHARDS_MAX)
-    ] = SHARDS_DEFAULT,
+        int | None,
+        typer.Option("--shards", help="Number of shards in a new cluster. Default: one per node.", min=1, max=SHARDS_MAX),
+    ] = None,
     secure: Annotated[
         bool, typer.Option("--secure", help="Create a secure cluster, with TLS and authentication as in production.")
     ] = False,
@@ -124,11 +125,12 @@ def _tell_ready(local: LocalCluster, started: list[str], deployed: list[str], pa
         _print_places(local, deployed, page)
 
 
-def _made(folder: Path, nodes: int | None, shards: int, secure: bool, near: int) -> LocalCluster:
+def _made(folder: Path, nodes: int | None, shards: int | None, secure: bool, near: int) -> LocalCluster:
     folder = folder.absolute()
     if not (folder / "cluster.json").exists():
+        count = nodes or 3
         with contextlib.suppress(ClusterExists):  # a concurrent `moot up` created it
-            return LocalCluster.create(folder, nodes or 3, shards=shards, near=near, http=True, secure=secure)
+            return LocalCluster.create(folder, count, shards=shards or count, near=near, http=True, secure=secure)
     local = LocalCluster.open(folder)
     local.keep_private()
     if secure and not local.secure:

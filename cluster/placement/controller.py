@@ -18,6 +18,7 @@ frozen the cluster. A plan carries the term of the system shard's leader, so tha
 
 from __future__ import annotations
 
+import math
 from collections.abc import Generator, Iterator
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
@@ -35,6 +36,8 @@ AVOID_MS = 60_000.0
 """How long such a node is avoided."""
 LOAD_PERIODS_MAX = 2.5
 """The maximum number of measurement periods until the load of a shard with a new leader is known."""
+LOAD_REPORT_PERIODS = 1 / 6
+"""The fraction of a measurement period within which shards that became busy together have all reported it."""
 NodeStates = tuple[tuple[NodeId, int, int, bool], ...]
 """The (node, membership state, liveness, disk full) of every node."""
 
@@ -53,6 +56,11 @@ class Controller:
         self._unchanged_since_ms = 0.0
         self._load_moved_ms = 0.0
         """When leadership was last transferred because of load. The effect is known only after the next measurement."""
+        self._shards = 0
+        self._reshaped_ms = -math.inf
+        """When a shard was last seen to split, or was transferred because of load."""
+        self._splittable_since_ms: dict[ShardId, float] = {}
+        """The shards that a split would relieve, each with the time since which that has been so."""
         self._transfers: dict[tuple[ShardId, NodeId], float] = {}
         """The pending leadership transfers, each with the time at which it was first ordered."""
         self._avoid: dict[tuple[ShardId, NodeId], float] = {}
@@ -80,12 +88,16 @@ class Controller:
         )
 
     def _compare(self, view: ClusterView, now_ms: float) -> None:
-        """Restart the timers if the term or the state of any node has changed since the last plan."""
+        """Restart the timers if the term, the number of shards or the state of any node has changed since the last plan."""
         if view.term != self._term:
             self._term = view.term
             self._warm = False
             self._nodes = ()
             self._load_moved_ms = view.led_since_ms
+            self._splittable_since_ms = {}
+        elif len(view.shards) != self._shards:
+            self._reshaped_ms = now_ms
+        self._shards = len(view.shards)
         nodes = tuple(sorted((node.node, int(node.standing), int(node.liveness), node.full) for node in view.nodes.values()))
         if nodes != self._nodes:
             self._nodes = nodes
@@ -145,9 +157,22 @@ class Controller:
             _finish_learner(draft, shard)
             yield
         stable = [shard for shard in sound if shard not in draft.orders and shard not in draft.explained]
-        splits.order_splits(draft, stable)
+        load_due_ms = self._schedule_load_splits(draft, stable)
+        splits.order_splits(draft, stable, load_due_ms)
         yield from self._balance(draft, [shard for shard in stable if shard not in draft.explained])
-        splits.explain_busy(draft, stable)
+        splits.explain_busy(draft, stable, load_due_ms)
+
+    def _schedule_load_splits(self, draft: Draft, stable: list[ShardId]) -> dict[ShardId, float]:
+        """Return the shards to split for load, each with the earliest time for its split.
+
+        A node looks idle until its shards have been measured, and a split cannot be undone, so it waits for their reports.
+        """
+        period_ms, before = self._rules.split_load_after_ms, self._splittable_since_ms
+        self._splittable_since_ms = {each: before.get(each, draft.now_ms) for each in splits.relieved_by_split(draft, stable)}
+        return {
+            shard: max(since_ms + LOAD_REPORT_PERIODS * period_ms, self._reshaped_ms + LOAD_PERIODS_MAX * period_ms)
+            for shard, since_ms in self._splittable_since_ms.items()
+        }
 
     def _may_change(self, draft: Draft, shard: ShardId, held: str) -> bool:
         if shard in draft.view.settings.frozen_shards:
@@ -168,7 +193,7 @@ class Controller:
             return
         measured_ms = self._load_moved_ms + LOAD_PERIODS_MAX * self._rules.split_load_after_ms
         if leaders.balance_load(draft, shards, measured_ms):
-            self._load_moved_ms = draft.now_ms
+            self._load_moved_ms = self._reshaped_ms = draft.now_ms
         yield from leaders.balance_counts(draft, shards)
         yield from balance.balance_replicas(draft, shards)
 

@@ -169,11 +169,7 @@ def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
     stay on one node.
     """
     limit = 1000 * draft.rules.split_load
-    loads: Counter[NodeId | None] = Counter(dict.fromkeys(draft.targets, 0))
-    for shard in draft.looked_at:  # shards in `at_rest` have no significant load
-        leader = draft.known[shard].place.leader
-        if leader in loads:
-            loads[leader] += _load(draft, shard)
+    loads = leader_loads(draft)
     best: tuple[float, ShardId, NodeId] | None = None
     for shard in shards:
         report = draft.known[shard]
@@ -184,7 +180,7 @@ def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
         for to in _able_to_lead(draft, report):
             assert leader is not None, "only leaders report"
             highest = max(loads[leader] - load, loads[to] + load)
-            if highest < loads[leader] - LOAD_GAIN_MIN * limit and draft.leads[to] <= draft.leads[leader]:
+            if _is_relief(draft, loads[leader], highest) and draft.leads[to] <= draft.leads[leader]:
                 best = min(best or (highest, shard, to), (highest, shard, to))
     if best is None:
         return False
@@ -195,6 +191,28 @@ def balance_load(draft: Draft, shards: list[ShardId], due_ms: float) -> bool:
     busy = draft.known[shard].status.leader
     draft.transfer(shard, to, Cause.LEADERS, f"the shards that {busy} leads use {loads[busy] / 10:.0f} % of a core")
     return True
+
+
+def leader_loads(draft: Draft) -> Counter[NodeId | None]:
+    """Return the total load of the shards that each node leads, in permille of a core."""
+    loads: Counter[NodeId | None] = Counter(dict.fromkeys(draft.targets, 0))
+    for shard in draft.looked_at:  # shards in `at_rest` have no significant load
+        leader = draft.known[shard].place.leader
+        if leader in loads:
+            loads[leader] += _load(draft, shard)
+    return loads
+
+
+def can_hand_over_half(draft: Draft, shard: ShardId, loads: Counter[NodeId | None]) -> bool:
+    """Return whether `balance_load` would find another leader for half of a shard. `loads` is from `leader_loads`."""
+    report, half = draft.known[shard], _load(draft, shard) / 2
+    before = loads[report.place.leader]
+    return any(_is_relief(draft, before, max(before - half, loads[to] + half)) for to in _able_to_lead(draft, report))
+
+
+def _is_relief(draft: Draft, before: float, after: float) -> bool:
+    """Return whether lowering the load of the busier of two nodes from `before` to `after` is worth a transfer."""
+    return after < before - LOAD_GAIN_MIN * 1000 * draft.rules.split_load
 
 
 def _load(draft: Draft, shard: ShardId) -> int:

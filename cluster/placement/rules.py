@@ -22,7 +22,7 @@ class PlacementRules:
     catch_up_entries: the maximum number of entries by which a replica may lag and still receive leadership.
     split_bytes, split_documents: a shard is split if its size or its number of documents, respectively, exceeds this limit.
     split_load, split_load_after_ms: a shard is split if applying its log uses more than the fraction `split_load` of a CPU core
-    for `split_load_after_ms`.
+    for `split_load_after_ms`, and another node can lead one half.
     splits_max: the maximum number of concurrent splits. In a split, each node with a replica copies half of the shard.
     """
 

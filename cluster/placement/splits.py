@@ -1,7 +1,9 @@
 """Decides which shards to split because they are too large, or too busy for one leader.
 
-Only shards that need no repair and are not moving are split, a few at a time. No cooldown is needed to keep a half from
-splitting again immediately: its leader measures it from scratch, and observes load for minutes before reporting it.
+Only shards that need no repair and are not moving are split, a few at a time.
+
+A shard is split for load only if another node can take over leading one half. Two busy shards on one node cost more than one,
+because each has its own entries and smaller batches.
 
 Invariant: a shard that is splitting or about to split is not rebalanced, because the move would copy twice as much as
 necessary.
@@ -9,19 +11,36 @@ necessary.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from cluster.config import SHARDS_MAX
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.placement.draft import Draft
+from cluster.placement.leaders import can_hand_over_half, leader_loads
 from cluster.placement.plan import PlannedSplit, State
 from cluster.placement.rules import PlacementRules
 from cluster.placement.view import Liveness
 from cluster.shard.messages.placement import Weight
 
 
-def order_splits(draft: Draft, stable: list[ShardId]) -> None:
+def relieved_by_split(draft: Draft, shards: list[ShardId]) -> list[ShardId]:
+    """Return the busy shards whose load can be halved, and of which another node could lead one half."""
+    loads = leader_loads(draft)
+    return [
+        shard
+        for shard in shards
+        if (weight := draft.known[shard].weight) is not None
+        and weight.load_at
+        and is_busy(weight, draft.rules)
+        and can_hand_over_half(draft, shard, loads)
+    ]
+
+
+def order_splits(draft: Draft, stable: list[ShardId], load_due_ms: Mapping[ShardId, float]) -> None:
     """Order splits up to the concurrency limit, and record why the other shards that need one must wait.
 
     stable: the shards that need no repair and have no order.
+    load_due_ms: the shards to split for load, each with the earliest time for its split.
     """
     planned = {split.shard: split for split in draft.view.splits}
     for shard in stable:
@@ -30,7 +49,11 @@ def order_splits(draft: Draft, stable: list[ShardId]) -> None:
             draft.explain(shard, State.SPLITTING, f"shard {split.child} takes over the hashes from {split.at:08x} onward")
     # A leaderless shard's split cannot progress, so it does not count against the limit.
     room = draft.rules.splits_max - sum(shard in draft.known for shard in planned)
-    wanted = [(shard, found) for shard in stable if shard not in planned and (found := _needed_split(draft, shard)) is not None]
+    due = {shard for shard, due_ms in load_due_ms.items() if due_ms <= draft.now_ms}
+    for shard in load_due_ms.keys() - due:
+        draft.look_again(load_due_ms[shard])  # a steady load triggers no report, so set a timer
+    unplanned = [shard for shard in stable if shard not in planned]
+    wanted = [(shard, found) for shard in unplanned if (found := _needed_split(draft, shard, for_load=shard in due))]
     for shard, (_, at, why) in sorted(wanted, key=lambda each: (-each[1][0], each[0])):
         away = [node for node in draft.known[shard].voters if draft.view.nodes[node].liveness is not Liveness.ALIVE]
         if len(draft.view.shards) + len(planned) + len(draft.splits) > SHARDS_MAX:
@@ -45,7 +68,7 @@ def order_splits(draft: Draft, stable: list[ShardId]) -> None:
             draft.explain(shard, State.SPLITTING, why)
 
 
-def _needed_split(draft: Draft, shard: ShardId) -> tuple[float, int, str] | None:
+def _needed_split(draft: Draft, shard: ShardId, *, for_load: bool) -> tuple[float, int, str] | None:
     """Return the urgency, split point and reason if a shard should be split, or None."""
     weight = draft.known[shard].weight
     if weight is None or shard == SYSTEM_SHARD:
@@ -55,7 +78,7 @@ def _needed_split(draft: Draft, shard: ShardId) -> tuple[float, int, str] | None
         return weight.bytes / rules.split_bytes, weight.at, f"it holds more than {rules.split_bytes >> 20:,} MiB"
     if weight.at and weight.documents > rules.split_documents:
         return weight.documents / rules.split_documents, weight.at, f"it holds more than {rules.split_documents:,} documents"
-    if weight.load_at and is_busy(weight, rules) and len(draft.known[shard].voters) > 1:
+    if for_load:
         return weight.load_permille / 1000 / rules.split_load, weight.load_at, _busy(weight)
     return None
 
@@ -69,7 +92,7 @@ def _busy(weight: Weight) -> str:
     return f"its commands use {weight.load_permille / 10:.0f} % of a core"
 
 
-def explain_busy(draft: Draft, shards: list[ShardId]) -> None:
+def explain_busy(draft: Draft, shards: list[ShardId], load_due_ms: Mapping[ShardId, float]) -> None:
     """Record why each overloaded shard is not being split."""
     for shard in shards:
         weight = draft.known[shard].weight
@@ -77,6 +100,8 @@ def explain_busy(draft: Draft, shards: list[ShardId]) -> None:
             continue
         if not weight.load_at:
             why = f"most of them are for {weight.hottest}, and a single document cannot be split"
+        elif shard in load_due_ms:
+            why = "a split is waiting for the load of the other nodes to be measured"
         else:
-            why = "no other node has a replica that could lead the other half"
+            why = "no other node has both a replica and the capacity to lead one half"
         draft.explain(shard, State.BUSY, f"{_busy(weight)}; {why}")

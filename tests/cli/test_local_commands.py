@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from cluster.cli.local_commands import _made
 from cluster.errors import HandlerRefused
 from cluster.local.examples import deploy_examples
 
@@ -38,3 +40,12 @@ async def test_examples_that_another_command_deploys_meanwhile_are_no_error() ->
 async def test_a_refused_example_is_an_error() -> None:
     with pytest.raises(HandlerRefused, match="no room"):
         await deploy_examples(Spaces(refuses="poll"), ("poll",))
+
+
+@pytest.mark.parametrize(("nodes", "shards", "expected"), [(1, None, 1), (None, None, 3), (5, None, 5), (1, 4, 4)])
+def test_a_new_cluster_has_one_shard_per_node_by_default(
+    tmp_path: Path, nodes: int | None, shards: int | None, expected: int
+) -> None:
+    _made(tmp_path, nodes, shards, secure=False, near=0)
+    reopened = _made(tmp_path, None, None, secure=False, near=0)
+    assert reopened._registry.shards == expected

@@ -57,8 +57,8 @@ def test_too_many_documents_and_too_much_work_are_reasons_too() -> None:
         (Weight(END, documents=RULES.split_documents + 1, at=HALF), "it holds more than 1,000,000 documents"),
         (HOT, "its commands use 60 % of a core"),
     ):
-        cluster = three(s1=weight)
-        cluster.step()
+        cluster = soon(three(s1=weight))
+        cluster.run(2 if weight is HOT else 1)
         assert cluster.why(1) == f"dividing: {why}"
 
 
@@ -124,6 +124,35 @@ def test_load_is_no_reason_where_nobody_could_take_half_of_it() -> None:
     cluster.settle()
     assert not cluster.splits
     assert "no other node" in cluster.why(1)
+
+
+def test_equally_busy_nodes_keep_one_shard_each_although_one_reports_first() -> None:
+    cluster = three(s1=HOT)
+    cluster.run(10)
+    assert "to be measured" in cluster.why(1)
+    cluster.shards[ShardId(2)].weight = cluster.shards[ShardId(3)].weight = HOT
+    cluster.settle()
+    assert not cluster.moves
+    assert "no other node" in cluster.why(1)
+    cluster.shards[ShardId(2)].weight = msgspec.structs.replace(HOT, bytes=FULL.bytes, at=HALF)
+    cluster.step()
+    assert [split.shard for split in cluster.splits] == [2], "size is still a reason"
+
+
+def test_an_idle_node_that_must_not_lead_is_no_reason_to_split() -> None:
+    cluster = soon(three(s1=HOT, s2=HOT))
+    cluster.change("c", liveness=Liveness.SUSPECT)
+    cluster.run(20)
+    assert "no other node" in cluster.why(1)
+
+
+def test_halves_that_are_not_measured_yet_do_not_count_as_idle() -> None:
+    cluster = soon(three(s1=HOT, s2=HOT))
+    cluster.settle()
+    cluster.divide()
+    cluster.shards[ShardId(1)].weight = cluster.shards[ShardId(4)].weight = None
+    cluster.run(int(2 * MEASURED_MS / 1000))
+    assert cluster.moves["splits"] == 1
 
 
 @pytest.mark.parametrize("seed", tiered(share(range(6), 2)))

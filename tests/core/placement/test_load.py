@@ -100,7 +100,7 @@ def test_a_shard_that_stays_busy_is_split_where_its_load_is_halved() -> None:
     create(world, list("abcdefgh"))
     work(world, "abcdefgh", SMALL.split_load_after_ms - 2 * WINDOW_MS, 0.8)
     assert not cuts(world), "not long enough"
-    work(world, "abcdefgh", 4 * WINDOW_MS, 0.8)
+    work(world, "abcdefgh", 5 * WINDOW_MS, 0.8)
     (at,) = cuts(world)
     halves = Counter(key_hash("tally", key) < at for key in "abcdefgh")
     assert halves == {True: 4, False: 4}
