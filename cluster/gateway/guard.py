@@ -145,6 +145,13 @@ class Site:
         return scheme == "https" and host in nodes
 
 
+def dialed_address(headers: Headers) -> str:
+    """The address to which a caller connected, or "" if a proxy has marked the request."""
+    if any(name in (b"forwarded", b"via", b"x-real-ip") or name.startswith(b"x-forwarded-") for name, _ in headers):
+        return ""
+    return dict(headers).get(b"host", b"").decode("latin-1")
+
+
 def client_of(scope: Scope) -> Client:
     """The address and port that identify a caller's connection."""
     host, port = scope.get("client") or NO_ADDRESS

@@ -41,6 +41,7 @@ from cluster.gateway.codec import (
 from cluster.gateway.identity import Caller, scoped_session
 from cluster.gateway.limits import BURST_BYTES_MAX, CLIENT_NAME_BYTES_MAX, NUMBER_MAX, Limits
 from cluster.gateway.logins import LoginProvider
+from cluster.ids import Name
 from cluster.payloads import Stateless
 from cluster.session.failures import failure_of
 from cluster.session.identity import check_identity
@@ -424,6 +425,11 @@ class Session:
     def idle(self) -> bool:
         """Whether the session has no open operations, watches or queued output."""
         return not self._open and not self._watches and not self._outgoing
+
+    @property
+    def watched(self) -> set[Name]:
+        """The documents that the session watches. A live query has an empty key."""
+        return {(watch.space, watch.key) for watch in self._watches.values()}
 
     def awaits(self, identifier: int) -> bool:
         """Whether the reply to this operation has not been dequeued yet."""

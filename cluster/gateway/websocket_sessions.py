@@ -37,7 +37,7 @@ from cluster.gateway.anonymous_throttle import AnonymousSessionThrottle
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Identity, has_account
 from cluster.gateway.grpc_errors import internal_failure
-from cluster.gateway.guard import Headers, Site, crowded, note_refusal
+from cluster.gateway.guard import Headers, Site, crowded, dialed_address, note_refusal
 from cluster.gateway.identity import PRINCIPAL_METADATA, Caller, host_of, whole_name
 from cluster.gateway.limits import Limits
 from cluster.gateway.session import MOVING_S, Clock, Dependencies, Session, goaway
@@ -47,6 +47,7 @@ from cluster.http2.link import taken_since
 from cluster.http2.protocol import peer_name
 from cluster.http2.unfinished import NO_ADDRESS, Client, Unfinished
 from cluster.http2.untaken import Backlog
+from cluster.ids import Name
 from cluster.session.failures import failure_of
 from cluster.session.operations import Delta, Failure, Reply
 from cluster.session.spreading import BALANCING
@@ -156,6 +157,7 @@ class WebSocketSessions:
         transport.write(websocket_protocol.accept(headers, SUBPROTOCOL))
         connection = WebSocketConnection(self, transport, scope["client"])
         connection.stays = self._stays(headers)
+        connection.dialed = dialed_address(headers)
         self.connections.add(connection)
         try:
             if not self._site.is_open_to(headers, self.dependencies().nodes):
@@ -224,6 +226,8 @@ class WebSocketConnection:
         """The page's origin, if that origin is restricted to some spaces."""
         self.stays = False
         """Whether the client can use only this node, and therefore gets no other addresses."""
+        self.dialed = ""
+        """The address to which the client connected, or empty if it is known to use a proxy."""
         self._limits = sessions.limits
         self._loop = asyncio.get_running_loop()
         self.since_s = self._loop.time()
@@ -356,6 +360,16 @@ class WebSocketConnection:
     def is_open(self) -> bool:
         """Whether the client has authenticated. Until then, it gets no addresses of other nodes."""
         return self._caller is not None
+
+    @property
+    def session_id(self) -> bytes:
+        """The session's ID if it is resumable, and otherwise empty."""
+        return self._name
+
+    @property
+    def watched(self) -> set[Name]:
+        """The documents that the client watches through this connection."""
+        return set() if self._session is None or self._over else self._session.watched
 
     def is_of(self, caller: Caller) -> bool:
         """Whether this caller opened the session, with access to the same spaces."""
