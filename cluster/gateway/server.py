@@ -33,7 +33,7 @@ from cluster.gateway.session import STOPPING, Clock, Dependencies
 from cluster.gateway.unauthenticated_streams import UnauthenticatedStreamLimiter
 from cluster.http2.server import Http2Server
 from cluster.logs import log_event
-from cluster.session.spreading import RULES, SpreadRules, clients_to_move
+from cluster.session.steering import Directory, Page, Steering
 
 if TYPE_CHECKING:
     from cluster.gateway.guard import App
@@ -165,15 +165,16 @@ class Gateway:
         """All clients that have an open session on this gateway."""
         return [*self._documents.sessions, *self._documents.users, *self._http.pages]
 
-    def spread(self, others: Sequence[tuple[str, int]], rules: SpreadRules = RULES) -> None:
-        """Ask some clients to move to other gateways if this one has clearly more than its share (see `clients_to_move`).
+    def spread(self, others: Sequence[tuple[str, int]], steering: Steering, directory: Directory) -> None:
+        """Ask pages to move to the leaders of their rooms, and any clear surplus of clients to less loaded gateways.
 
         Workers are not moved, because their leased asks would be reassigned.
         """
         working = {worker.peer for worker in self._documents.workers}
         since_ms = {client: math.inf if client.peer in working else client.since_s * 1000 for client in self.clients}
         now_ms = asyncio.get_running_loop().time() * 1000
-        for client, gateway in clients_to_move(since_ms, others, now_ms, self._random, rules):
+        pages: dict[Client, Page] = {each: Page(each.session_id, each.dialed, each.watched) for each in self._http.pages}
+        for client, gateway in steering.moves(since_ms, pages, directory, others, now_ms, self._random):
             client.send_on(gateway)
 
     async def stop(self, grace_ms: int = 500) -> None:

@@ -1,4 +1,4 @@
-"""Rebalances client connections across nodes, using the policy in `cluster.session.spreading`.
+"""Rebalances client connections across nodes, using the policies in `cluster.session.spreading` and `steering`.
 
 To avoid further disruption, no client is moved while the cluster is changing or this node cannot reach all leaders.
 """
@@ -9,12 +9,16 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
+from cluster.core.clients.directory import DocumentDirectory
+from cluster.core.node_core import NodeCore
 from cluster.gateway.server import Gateway
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.membership.membership import NodeStatus
 from cluster.placement.rules import PlacementRules
 from cluster.placement.view import Liveness
+from cluster.session.spreading import is_crowded
+from cluster.session.steering import Steering
 
 LOOK_EVERY_S: Final = 30.0
 """Longer than gossip needs to propagate the effect of the previous round."""
@@ -47,12 +51,19 @@ def is_calm(
     )
 
 
-async def keep_clients_spread(gateway: Gateway, others: Callable[[], Sequence[tuple[str, int]]]) -> None:
-    """Redirect clients whenever this gateway has significantly more than the others. Runs until cancelled.
+async def keep_clients_spread(
+    gateway: Gateway, core: NodeCore, nodes: Callable[[], Iterable[NodeStatus]], others: Callable[[], Sequence[tuple[str, int]]]
+) -> None:
+    """Redirect clients while this node forwards operations or has a clear surplus of clients. Runs until cancelled.
 
     others: returns the result of `other_gateways`, or nothing while clients must not be moved.
     """
+    steering = Steering()
     while True:
+        forwarded = core.routes.forwarded
         await asyncio.sleep(LOOK_EVERY_S)
-        if known := others():
-            gateway.spread(known)
+        known = others()
+        if known and (core.routes.forwarded > forwarded or is_crowded(len(gateway.clients), known)):
+            addresses = {each.node: each.client_address for each in nodes()}
+            directory = DocumentDirectory(core.router, core.routes, core.metadata, core.programs, addresses)
+            gateway.spread(known, steering, directory)

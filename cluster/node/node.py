@@ -273,7 +273,9 @@ class Node:
             asyncio.create_task(self._flush_daily()),
             asyncio.create_task(remove_empty_nodes(self.core, self.network.system_document)),
             asyncio.create_task(keep_drained(loop, lambda: members.drained, lambda: members.nodes_not_to_lead)),
-            asyncio.create_task(keep_clients_spread(self.gateways.client, self._other_gateways)),
+            asyncio.create_task(
+                keep_clients_spread(self.gateways.client, self.core, members.node_statuses, self._other_gateways)
+            ),
         ]
         if self._certificate is not None:
             tasks.append(asyncio.create_task(self._certificate.follow()))

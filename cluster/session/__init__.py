@@ -16,4 +16,5 @@ client_backoff   delays between retries
 client_gateways  the gateways that a client knows, and the choice of the next one
 
 spreading        rebalancing of clients across gateways
+steering         redirection of pages to the leaders of their rooms
 """

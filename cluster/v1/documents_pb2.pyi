@@ -2160,7 +2160,7 @@ class GoAway(_message.Message):
     RETRY_AFTER_MS_FIELD_NUMBER: _builtins.int
     GATEWAYS_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
-    """STOPPING if the gateway accepts no more operations. BALANCING if the gateway has more clients than other gateways have.
+    """STOPPING if the gateway accepts no more operations. BALANCING if another gateway is better placed to serve the client.
     After BALANCING, the gateway serves this client for five more seconds.
     """
     retry_after_ms: _builtins.int

@@ -11,8 +11,10 @@ import pytest
 from cluster.client import Client, connect
 from cluster.gateway import Gateway, session_grpc
 from cluster.session.spreading import SpreadRules
+from cluster.session.steering import Steering
 from tests.client.cluster_of_gateways import Gateways, Relay, gateways
 from tests.gateway.serving import eventually
+from tests.session.leaders import Leaders
 
 ALICE = "alice@acme"
 AT_ONCE = SpreadRules(surplus_min=0, asked_max=2, stays_ms=0)
@@ -22,7 +24,7 @@ def spread(cluster: Gateways, number: int) -> int:
     """Let a gateway ask its clients. Returns how many it should have after that."""
     served = {address: len(each.clients) for address, each in zip(cluster.addresses, cluster.running, strict=True)}
     own = served.pop(cluster.addresses[number])
-    cluster.running[number].spread(list(served.items()), AT_ONCE)
+    cluster.running[number].spread(list(served.items()), Steering(AT_ONCE), Leaders())
     share = (own + sum(served.values())) // len(cluster.running)
     return max(share, own - AT_ONCE.asked_max)
 
@@ -77,7 +79,7 @@ async def test_whoever_works_for_documents_is_not_moved() -> None:
         working = [asyncio.ensure_future(anext(aiter(client.asks("shop")))) for client in clients[:3]]
         crowded = cluster.running[0]
         await eventually(lambda: len(crowded._documents.workers) == 3)
-        crowded.spread([(cluster.addresses[1], 0)], AT_ONCE)
+        crowded.spread([(cluster.addresses[1], 0)], Steering(AT_ONCE), Leaders())
         await eventually(lambda: clients[3].address == cluster.addresses[1])
         assert len(crowded.clients) == 3
         for work in working:

@@ -22,11 +22,13 @@ from cluster.gateway.token_identity import TokenIdentity
 from cluster.gateway.websocket_protocol import Incoming
 from cluster.session.identity import new_identity
 from cluster.session.operations import Delta
+from cluster.session.steering import Steering
 from tests.gateway.http_serving import Browser, MemoryBackend, browsing
 from tests.gateway.live_serving import BINARY, CLOSE, HELLO, PING, PONG, TEXT, Socket, session, socket
 from tests.gateway.secure import SIGNER, TRUSTING, bearer, identity, serving_securely, token_of
 from tests.gateway.serving import NOW_MS, SESSION, Caller, eventually, serving
 from tests.nesting import TOO_DEEP
+from tests.session.leaders import Leaders
 
 SOCKET_BYTES = 64 * 1024
 """So few wait in the system; by default it could take megabytes."""
@@ -371,6 +373,23 @@ async def test_a_page_that_is_asked_to_go_elsewhere_is_served_until_it_had_time_
         assert "goaway" in await page.message()
         assert await page.receive() == (CLOSE, (1001).to_bytes(2))
         assert len(caller.backend.streams) == 2, "it may come back to its session"
+
+
+@pytest.mark.parametrize("proxy", [{}, {"x_forwarded_for": "127.0.0.2"}, {"host": "127.0.0.1:8080"}])
+async def test_a_page_is_sent_to_the_leader_of_its_room_unless_it_uses_a_proxy(proxy: dict[str, Any]) -> None:
+    first = {**HELLO, "open": {"session": SESSION.hex(), "resumes": True}, **asked(1, sequence=1, create={})}
+    async with serving() as caller, socket(caller.port, first=first, **proxy) as page:
+        assert "opened" in await page.message()
+        await page.reply(1)
+        page.send(asked(2, watch={}))
+        await page.reply(2)
+        steering, leaders = Steering(), Leaders(f"localhost:{caller.port}", {"a": "127.0.0.1:7499"})
+        for _ in range(4):
+            caller.gateway.spread([("127.0.0.1:7499", 0)], steering, leaders)
+        page.send({})
+        if not proxy:
+            assert (await page.message())["goaway"] == {"reason": "BALANCING", "gateways": ["127.0.0.1:7499"]}
+        assert await page.message() == {}
 
 
 async def test_a_secure_cluster_takes_a_token_and_newer_ones(

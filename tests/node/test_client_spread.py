@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
+import pytest
+
 from cluster.gossip.messages import Address, Load, State, Tags
 from cluster.ids import NodeId
+from cluster.node import client_spread
 from cluster.node.client_spread import is_calm, other_gateways
 from cluster.node.membership.membership import NodeStatus
 from cluster.placement.rules import PlacementRules
@@ -37,3 +42,20 @@ def test_nobody_is_sent_away_while_the_cluster_has_other_worries() -> None:
     assert is_calm(nodes, dict([came, went]), 330_000.0, PlacementRules())
     assert not is_calm(nodes, dict([went]), 299_999.0, PlacementRules())
     assert not is_calm(nodes[1:], dict([went]), 300_000.0, PlacementRules()), "half of the nodes are away"
+
+
+@pytest.mark.parametrize(("forwarded", "clients", "rounds"), [(0, 10, 0), (1, 10, 3), (0, 100, 3)])
+async def test_pages_are_examined_only_while_the_node_forwards_or_is_crowded(
+    monkeypatch: pytest.MonkeyPatch, forwarded: int, clients: int, rounds: int
+) -> None:
+    monkeypatch.setattr(client_spread, "LOOK_EVERY_S", 0)
+    gateway, core = Mock(clients=range(clients)), Mock(routes=Mock(forwarded=7))
+    looks = [[("n2:7400", 0)]] * 3
+
+    def others() -> list[tuple[str, int]]:
+        core.routes.forwarded += forwarded
+        return looks.pop()
+
+    with pytest.raises(IndexError, match="pop from empty list"):
+        await client_spread.keep_clients_spread(gateway, core, list, others)
+    assert gateway.spread.call_count == rounds

@@ -47,6 +47,8 @@ class Routes:
         self._contain = context.contain
         self._used = used
         self.unreachable_leaders = UnreachableLeaders(context, self.reached, patience_ms, now_ms)
+        self.forwarded = 0
+        """The number of operations that this node has forwarded to other nodes."""
         self.storage_full = ""
         """The reason why this node rejects commands (its disk is too full), or empty. It still serves reads."""
         self.full_nodes: Collection[NodeId] = ()
@@ -124,6 +126,7 @@ class Routes:
         if node == self._node:
             self.submit_here(shard, (node, stream), operations)
         elif node in self._connected:
+            self.forwarded += len(operations)
             traced = self._traces.leave((self._node, stream), node, operations) if self._traces.waiting else NO_ITEMS
             self._turn.send_now(node, ForwardItem(shard, stream, operations, traced))
 
