@@ -20,6 +20,7 @@ from chaos.mutants.reach import (
     SMALL_CROWDS,
     SMALL_CROWDS_AND_CREDIT,
 )
+from cluster.core.clients.directory import DocumentDirectory
 from cluster.core.clients.streams import Streams
 from cluster.core.clients.unreachable_leaders import UnreachableLeaders
 from cluster.core.clients.watch_failover import WatchFailover
@@ -34,6 +35,7 @@ from cluster.raft import core, reads
 from cluster.raft.state import State
 from cluster.session import spreading
 from cluster.session.operations import Consistency, Kind, Operation
+from cluster.session.steering import Steering
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.proposals.in_flight import InflightProposals
 from cluster.shard.reads import fanout as fanout_module
@@ -249,6 +251,16 @@ def deaf_peer_reached(patch: Patch) -> None:
 @mutant("a gateway at which all clients have gathered keeps them", GATHERINGS)
 def clients_stay_gathered(patch: Patch) -> None:
     patch.set(spreading, "clients_to_move", lambda *arguments: [])
+
+
+@mutant("a gateway takes itself for the leader of every room", GATHERINGS)
+def pages_not_steered(patch: Patch) -> None:
+    patch.set(DocumentDirectory, "leader", lambda directory, document: directory.here)
+
+
+@mutant("a page that cannot reach its leader is sent there again and again", GATHERINGS)
+def steered_pages_forgotten(patch: Patch) -> None:
+    patch.set(Steering, "_expire", lambda steering, *arguments: steering._asked.clear())
 
 
 # thousands of viewers

@@ -37,6 +37,7 @@ Faults:
     filled_disks.py         a leader that crashes while all disks are full
     gateway_partition.py    a lasting partition between a gateway and a leader
     gathering.py            rebalancing of clients that are all connected to one gateway
+    steering.py             redirection of pages to the leader of their room
     power_cuts.py           power failures on a single-node cluster
     connection_flood.py     unauthenticated clients that exhaust a node's file descriptors
     counted_work.py         bounds on the work that requests may cause

@@ -48,6 +48,7 @@ MARKS: dict[str, str] = {
     "balances_used_up": "a space exhausted its balance and resumed after the next payment",
     "leaders_overloaded": "a leader was offered three times its capacity",
     "overloads_refused": "an overloaded leader rejected commands that would have waited too long",
+    "pages_steered": "a page was sent to the leader of its room",
     "clients_gathered": "all clients connected to one gateway and were rebalanced",
     "clients_resumed": "a client lost its stream and resumed its session on a new one",
     "clients_sent_on": "a client followed a redirect to another gateway",

@@ -7,6 +7,7 @@ gateway partition   in some seeds: a gateway cannot reach a leader; its clients 
 faulty leader       in some seeds: one leader stays faulty; the others must finish all work without it
 converge            within HEAL_MS, every accepted operation completes, viewers catch up, and replicas are equal
 gathering           in some seeds: all clients connect to one gateway; they must be rebalanced
+steering            in the same seeds: pages connect to all gateways; they must be sent to the leader of their room
 overload            in some seeds: clients overload a leader; latency must stay bounded
 payments            in some seeds: a space exhausts its balance; reads must continue, and writes resume after a payment
 power cuts          in some seeds: a single-node cluster loses power repeatedly; it must lose no acknowledged write
@@ -61,6 +62,7 @@ from chaos.sim.quiescence import await_quiescence
 from chaos.sim.raft_coverage import observed
 from chaos.sim.restoring import restore_archive
 from chaos.sim.scenario import Scenario
+from chaos.sim.steering import steer_pages
 from chaos.sim.workload import Work
 from chaos.sim.world import SPACES, World
 from cluster.core.clients.balances import ACCOUNTS
@@ -238,6 +240,8 @@ def _run_phases(world: World) -> float:
         _converge(world)
     if scenario.gathering:
         gather_clients(world)
+        _converge(world)
+        steer_pages(world)
         _converge(world)
     if scenario.overload:
         world.overload.come()

@@ -17,6 +17,7 @@ from chaos.sim.operator import Errand
 from chaos.sim.randomness import Streams
 from chaos.sim.run import _converge, _warm_up, run
 from chaos.sim.scenario import Scenario, draw
+from chaos.sim.steering import steer_pages
 from chaos.sim.store import ArchivePlan
 from chaos.sim.workload import Work
 from chaos.sim.world import World
@@ -85,3 +86,10 @@ def test_the_write_after_a_long_rest_is_waited_for() -> None:
         world.watchers.rest_and_write()
         _converge(world)
         assert [view["number"] for view in world.live_pages.documents().values()] == [1_000_000]
+
+
+def test_pages_at_both_followers_are_steered() -> None:
+    with cluster(scenario(LEDGER)) as world:
+        steer_pages(world)
+        _converge(world)
+        assert world.marks["pages_steered"] == 2
