@@ -249,6 +249,12 @@ class NodeConfig:
         "The port on which the node serves clients, over both gRPC and HTTP. Nodes on the same machine need different ports.",
         default=7400,
     )
+    shared_client_port: int = _setting(
+        Range(0, 65535),
+        "An additional client port that the nodes of one machine share. `processes` sets it automatically. 0 disables the port.",
+        default=0,
+        kw_only=True,
+    )
     grpc_server: str = _setting(
         Choice(("http2", "grpcio")),
         "This setting has no effect, because a single server handles both gRPC and HTTP.",
@@ -711,6 +717,8 @@ class NodeConfig:
             _refuse("http_port", self.http_port, "a port that no other setting uses, or 0")
         if self.metrics_port and self.metrics_port in (*taken, self.http_port):
             _refuse("metrics_port", self.metrics_port, "a port that no other setting uses, or 0")
+        if self.shared_client_port and self.shared_client_port in (*taken, self.http_port, self.metrics_port):
+            _refuse("shared_client_port", self.shared_client_port, "a port that no other setting uses, or 0")
         floor_ms = ELECTION_HEARTBEATS_MIN * self.heartbeat_interval_ms
         if self.election_timeout_ms < floor_ms:
             _refuse(
@@ -748,7 +756,7 @@ class NodeConfig:
             _refuse("initial_nodes", ",".join(map(str, self.initial_nodes)), "a list without duplicate host:port pairs")
         if names and self.replication_factor > len(names):
             _refuse("replication_factor", self.replication_factor, f"at most the number of initial nodes, {len(names)}")
-        ports = (self.client_port, self.advertised_peer_port, self.advertised_gossip_port)
+        ports = (self.shared_client_port or self.client_port, self.advertised_peer_port, self.advertised_gossip_port)
         for node in self.initial_nodes:
             if node.node_id == self.node_id and (node.client_port, node.peer_port, node.gossip_port) != ports:
                 _refuse("initial_nodes", str(node), f"the ports that {self.node_id} itself listens on or advertises, {ports}")

@@ -20,6 +20,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "host",
         "client_host",
         "client_port",
+        "shared_client_port",
         "peer_port",
         "gossip_port",
         "http_port",

@@ -62,6 +62,7 @@ class Gateway:
     host: the address to listen on. A principal that is merely claimed in a header is accepted only from loopback, so on any
     other address `identity` must verify credentials.
     port: the port to listen on. 0 selects a free port.
+    shared_port: an additional port, on which other gateways of this machine listen too, or 0.
     also: additional local addresses, for a gateway without TLS. An address that is in use is skipped.
     clock_ms: a non-decreasing Unix clock in milliseconds, for the timestamps in session IDs.
     grpc_server: ignored. It is accepted for compatibility with 0.2.0.
@@ -81,6 +82,7 @@ class Gateway:
         host: str = "127.0.0.1",
         port: int = 0,
         *,
+        shared_port: int = 0,
         also: Collection[str] = (),
         limits: Limits | None = None,
         identity: Identity | None = None,
@@ -99,6 +101,7 @@ class Gateway:
             raise ConfigurationInvalid("the compiled protobuf runtime is required to parse untrusted input")
         self._host = host
         self._port = port
+        self._shared_port = shared_port
         self._also = also
         self._tls = tls
         self._random = randomness or random.Random()
@@ -144,11 +147,21 @@ class Gateway:
             await self._listen_too(host, port)
         self._http.serve_as(port)
         self._is_serving = True
+        if self._shared_port:
+            await self._listen_shared()
         return port
 
-    async def _listen_too(self, host: str, port: int) -> None:
+    async def _listen_shared(self) -> None:
         try:
-            await self._server.listen_too(host, port)
+            await self._server.listen_too(self._host.strip("[]"), self._shared_port, shared=True)
+        except OSError as error:
+            raise Unavailable(f"cannot listen on {self._host}:{self._shared_port}: {error.strerror or error}") from error
+        for host in self._also:
+            await self._listen_too(host, self._shared_port, shared=True)
+
+    async def _listen_too(self, host: str, port: int, *, shared: bool = False) -> None:
+        try:
+            await self._server.listen_too(host, port, shared=shared)
         except OSError as error:
             logger.warning(
                 "cannot listen on the advertised client address %(host)s:%(port)d: %(why)s",

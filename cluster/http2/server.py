@@ -123,9 +123,16 @@ class Http2Server:
         self._tick()
         return bound
 
-    async def listen_too(self, host: str, port: int) -> None:
-        """Also serve plaintext on another address. Call this after `listen`. Raises OSError."""
-        self._further.append(await self.loop.create_server(lambda: FirstBytes(self), host, port, backlog=BACKLOG))
+    async def listen_too(self, host: str, port: int, *, shared: bool = False) -> None:
+        """Also serve on another address. Call this after `listen`. Raises OSError.
+
+        shared: whether other processes may listen on the same address (SO_REUSEPORT). Linux spreads connections among them.
+        """
+        if isinstance(self._listening, TlsListener):
+            await self._listening.listen(host, port, shared=shared)
+        else:
+            further = await self.loop.create_server(lambda: FirstBytes(self), host, port, backlog=BACKLOG, reuse_port=shared)
+            self._further.append(further)
 
     async def stop(self, grace_s: float) -> None:
         """Stop accepting calls, give those in progress `grace_s` to finish, and abort the rest."""

@@ -51,19 +51,23 @@ class TlsListener:
         self._silent: dict[asyncio.Task[None], float] = {}
         """The connections that have sent nothing yet, oldest first, with the time of their accept."""
 
-    async def listen(self, host: str, port: int) -> int:
-        """Start accepting connections, and return the bound port. Raises OSError."""
+    async def listen(self, host: str, port: int, *, shared: bool = False) -> int:
+        """Start accepting connections on one more address, and return the bound port. Raises OSError.
+
+        shared: see `Http2Server.listen_too`.
+        """
         found = await self._server.loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        first = len(self._sockets)
         try:
             for family, address in dict.fromkeys((each[0], each[4]) for each in found):
-                self._sockets.append(socket.create_server(address, family=family, backlog=BACKLOG))
+                self._sockets.append(socket.create_server(address, family=family, backlog=BACKLOG, reuse_port=shared))
         except OSError:
             self.close()
             raise
-        for listening in self._sockets:
+        for listening in self._sockets[first:]:
             listening.setblocking(False)
             self._start(self._accept(listening))
-        bound: int = self._sockets[0].getsockname()[1]
+        bound: int = self._sockets[first].getsockname()[1]
         return bound
 
     def close(self) -> None:

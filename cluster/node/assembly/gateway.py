@@ -58,9 +58,10 @@ class Gateways:
 class _SessionSource:
     """A provider of the cluster information that the gateway needs for new sessions."""
 
-    def __init__(self, core: NodeCore, members: Membership) -> None:
+    def __init__(self, core: NodeCore, members: Membership, shared_port: int) -> None:
         self._core = core
         self._members = members
+        self._shared_port = shared_port
         self._pages = PublicPages(core.metadata, core.bundle)
         self._source = random.Random()
         self._addresses: list[str] = []
@@ -78,6 +79,9 @@ class _SessionSource:
         if monotonic_ms() >= self._addresses_until_ms:
             nodes = [status for status in self._members.node_statuses() if status.client_address]
             self._addresses = [status.client_address for status in nodes]
+            if self._shared_port:  # a page from any machine's shared port may connect to this node
+                hosts = dict.fromkeys(address.rpartition(":")[0] for address in self._addresses)
+                self._addresses += [f"{host}:{self._shared_port}" for host in hosts]
             self._addresses_alive = [
                 status.client_address for status in nodes if status.node != self._core.node and status.state is State.ALIVE
             ]
@@ -158,7 +162,7 @@ def build_gateway(
         delayed_links=network.delayed_links,
     )
     backend = NodeBackend(loop, AdminService(context), times, ready, services.tracing)
-    sessions, secure = _SessionSource(loop.core, network.members), security is not None
+    sessions, secure = _SessionSource(loop.core, network.members, config.shared_client_port), security is not None
     limits = _limits(config, files.clients, secure=secure)
     return Gateways(
         _client_gateway(
@@ -183,6 +187,7 @@ def _client_gateway(
             backend,
             config.client_host,
             config.client_port,
+            shared_port=config.shared_client_port,
             also=config.plain_client_hosts[1:],
             limits=limits,
             clock_ms=sessions.cluster_ms,
@@ -193,6 +198,7 @@ def _client_gateway(
         backend,
         security.host,
         config.client_port,
+        shared_port=config.shared_client_port,
         limits=limits,
         clock_ms=sessions.cluster_ms,
         identity=security.identity,
