@@ -31,6 +31,7 @@ pyproject.toml).
     placement/        replica placement: repair, draining, rebalancing and splitting
 
     cli/              the `moot` command
+    supervisor/       runs several nodes on one machine, to use all of its cores
     local/            runs a cluster as processes on this machine
     projects/         creates and compiles authors' projects
     web/              the web UIs of `moot dev` and `moot dashboard`

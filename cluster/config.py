@@ -35,6 +35,7 @@ LABELS = ("host", "zone")
 SHARDS_DEFAULT = 3
 PEER_PORT_DEFAULT = 7401
 REPLICATION_FACTOR_DEFAULT = 3
+PROCESSES_MAX = 64
 SHARDS_MAX = 16_384
 """Even ten thousand idle shards cost a node almost nothing. Only the shard map grows, by about 50 bytes per shard."""
 RESTART = "restart"
@@ -122,6 +123,10 @@ ARCHIVE = Text(
     lambda text: not text or (text.isprintable() and bool(_ARCHIVE.fullmatch(text))),
 )
 _OPTIONAL_PATH = Text("a path without control characters; empty for none", lambda text: text.isprintable())
+_PROCESSES = Text(
+    f"off | auto | 1..{PROCESSES_MAX}",
+    lambda text: text in ("off", "auto") or number_of("processes", text) in Range(1, PROCESSES_MAX),
+)
 _MARKER = Text(
     "at most 64 printable characters; empty to disable", lambda text: len(text) <= 64 and (not text or text.isprintable())
 )
@@ -230,6 +235,13 @@ class NodeConfig:
         change=NEW_NODE,
     )
     data_dir: str = _setting(_PATH, "The directory for all of the node's data. Required. Use a disk with low fsync latency.")
+    processes: str = _setting(
+        _PROCESSES,
+        "The number of nodes to run on this machine under a supervisor, because one node uses only one core. `auto` means "
+        "three quarters of the usable cores. All limits, such as `cache_bytes_max`, apply to each process.",
+        default="off",
+        kw_only=True,
+    )
     host: str = _setting(
         _ADDRESS,
         "The address on which the node listens for peers (the other nodes). The default accepts only peers on the same "
@@ -251,7 +263,7 @@ class NodeConfig:
     )
     shared_client_port: int = _setting(
         Range(0, 65535),
-        "An additional client port that the nodes of one machine share. `processes` sets it automatically. 0 disables the port.",
+        "An additional client port that the nodes of one machine share. `processes` sets it automatically. 0 disables it.",
         default=0,
         kw_only=True,
     )
@@ -337,7 +349,7 @@ class NodeConfig:
         Range(1, SHARDS_MAX),
         "The number of shards with which a new cluster starts. In a small cluster, use one shard per node. More shards than "
         "that are less efficient, because each shard then batches fewer commands into each log entry. The cluster later "
-        "splits large or busy shards automatically.",
+        "splits large or busy shards automatically. With `processes`, the default is one shard per process.",
         change=NEW_CLUSTER,
         default=SHARDS_DEFAULT,
     )
@@ -807,6 +819,14 @@ class NodeConfig:
             return "default"
         return "argument"
 
+    def to_environment(self) -> dict[str, str]:
+        """Serialize this configuration as `MOOT_*` variables, omitting default values."""
+        labels = ",".join(f"{label}={value}" for label, value in self.labels.items())
+        values = disclosed(self) | {"invitation": self.invitation, "labels": labels}
+        return {
+            ENVIRONMENT_PREFIX + name.upper(): values[name] for name, source in self.sources().items() if source != "default"
+        }
+
     def to_toml(self) -> str:
         """Serialize this configuration as a `moot.toml`, omitting default values."""
         lines = []
@@ -919,6 +939,8 @@ def _convert(name: str, value: Any, source: str) -> Any:
             return tuple(part if isinstance(part, InitialNode) else InitialNode.parse(part) for part in parts if part)
         if name in _LISTS:
             return tuple(part.strip() for part in (value.split(",") if isinstance(value, str) else value) if part.strip())
+        if name == "processes":
+            return str(value)
         if name == "labels":
             return dict(part.split("=", 1) for part in value.split(",") if part) if isinstance(value, str) else dict(value)
         legal = NodeConfig.__dataclass_fields__[name].metadata["legal"]

@@ -54,10 +54,13 @@ def _within_limit(value: object) -> object:
 
 
 class TextLines(logging.Formatter):
-    """A formatter for human-readable log lines."""
+    """A formatter for human-readable log lines.
 
-    def __init__(self) -> None:
-        super().__init__(TEXT)
+    node: a name to include in every line, or empty.
+    """
+
+    def __init__(self, node: str = "") -> None:
+        super().__init__(TEXT.replace("%(name)s", f"[{node}] %(name)s") if node else TEXT)
 
     def formatMessage(self, record: logging.LogRecord) -> str:
         """Format the message and truncate it to the size limit."""
@@ -147,10 +150,10 @@ class _Remembered(logging.Handler):
         return [line for _, line in sorted(kept.union(*self._lines.values()))]
 
 
-def begin(stream: TextIO, *, node: str, level: str, form: str) -> None:
-    """Configure logging to a stream. `form` is `text` or `json`."""
+def begin(stream: TextIO, *, node: str, level: str, form: str, shared: bool = False) -> None:
+    """Configure logging to a stream. `form` is `text` or `json`. If nodes share the stream, text lines name the node too."""
     written = logging.StreamHandler(stream)
-    written.setFormatter(JsonLines(node) if form == "json" else TextLines())
+    written.setFormatter(JsonLines(node) if form == "json" else TextLines(node if shared else ""))
     logging.basicConfig(handlers=[written, _Remembered(node)], level=level.upper())
 
 

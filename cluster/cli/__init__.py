@@ -42,7 +42,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     shards_recover.py      `moot shards recover`
 
     node.py                `moot node start`
-    node_process.py        the process of a node: event loop, signals, exit codes
+    node_process.py        the process of a node or supervisor: event loop, signals, exit codes
     node_drain.py          `moot node drain`, `decommission`
     node_maintenance.py    `moot node maintenance`
     backup.py              `moot backup`

@@ -1,4 +1,4 @@
-"""`moot node start`: runs one node in the foreground, for containers and service managers."""
+"""`moot node start`: runs one node, or the nodes of a whole machine, in the foreground, for containers and service managers."""
 
 from __future__ import annotations
 
@@ -42,6 +42,7 @@ def start(
         bool,
         typer.Option("--until-stdin-closes", help="Stop when stdin closes, for example when the parent process exits."),
     ] = False,
+    supervised: Annotated[bool, typer.Option("--supervised", hidden=True, help="Run as a child of --processes.")] = False,
     *,
     flags: dict[str, Any],
 ) -> None:
@@ -57,6 +58,9 @@ def start(
     Later starts need none of these, because the data directory records the cluster and its nodes. A node's address may change
     between starts. A node whose data directory was wiped is a new node and needs a new name.
 
+    A node uses one core. With --processes N or auto, this command supervises several nodes that share the client port, and
+    restarts those that crash. If none can continue, it exits with the code of the last one.
+
     Flags take precedence over MOOT_* environment variables, which take precedence over the file. Logs go to stderr. On
     shutdown, the node spends up to 2 s transferring its leaderships.
 
@@ -70,10 +74,14 @@ def start(
     Example: moot node start --config n4.toml --join 10.0.0.1:7401 --join 10.0.0.2:7401
     """
     require_supported_python()
-    from cluster.cli.node_process import run_node  # imports the storage engine
+    from cluster.cli.node_process import run_node, run_supervisor  # imports the storage engine
 
     if secure and not init:
         raise WrongUsage("--secure requires --init; with initial_nodes, give all nodes the same secrets_file instead")
     begins = ("secure" if secure else "on") if init else None
     flags |= {"join": ",".join(join) if join else None, "init": begins, "invitation": invitation}
-    run_node(load(config, os.environ, flags), tied=tied)
+    configuration = load(config, os.environ, flags)
+    if configuration.processes == "off" or supervised:
+        run_node(configuration, tied=tied, supervised=supervised)
+    else:
+        raise typer.Exit(run_supervisor(configuration, tied=tied))

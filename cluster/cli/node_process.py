@@ -1,4 +1,4 @@
-"""The process of a node: its event loop, signals, restarts after a full disk, and exit codes."""
+"""The process of a node or supervisor: its event loop, signals, restarts after a full disk, and exit codes."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import os
 import shutil
 import signal
 import sys
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, NoReturn
@@ -20,7 +21,7 @@ from cluster import logs
 from cluster.cli.output import err, failure_of, report
 from cluster.command_errors import CommandFailed, Exit
 from cluster.config import NodeConfig
-from cluster.errors import ClusterError, OperatorError, Overloaded, StorageError, StorageFull, Unavailable
+from cluster.errors import ClusterError, OperatorError, Overloaded, StorageDamaged, StorageError, StorageFull, Unavailable
 from cluster.logs import log_event
 from cluster.node.disk_space import reserve_bytes
 from cluster.node.membership.cluster_file import CLUSTER_FILE
@@ -36,13 +37,37 @@ ROOM_BYTES_MIN: Final = 16 * MIB
 _log = logging.getLogger(__name__)
 
 
-def run_node(configuration: NodeConfig, *, tied: bool) -> None:
-    """Run a node until it is signaled, or with `tied` until stdin closes. Raises CommandFailed if it cannot start."""
+def run_node(configuration: NodeConfig, *, tied: bool, supervised: bool = False) -> None:
+    """Run a node until it is signaled, or with `tied` until stdin closes. Raises CommandFailed if it cannot start.
+
+    supervised: whether `run_supervisor` started this process.
+    """
     configuration = _with_invitation(configuration)
     os.umask(ONLY_OWNER)  # for RocksDB's files, and for an archive in a local directory
+    logs.begin(
+        sys.stderr, node=configuration.node_id, level=configuration.log_level, form=configuration.log_format, shared=supervised
+    )
+    with _start_failures(configuration):
+        uvloop.run(_serve(configuration, tied, supervised))
+
+
+def run_supervisor(configuration: NodeConfig, *, tied: bool) -> int:
+    """Like `run_node`, but run the nodes of a whole machine as child processes. Returns the exit code."""
+    from cluster.supervisor.directory import MachineDirectory
+    from cluster.supervisor.supervisor import supervise
+
+    os.umask(ONLY_OWNER)
     logs.begin(sys.stderr, node=configuration.node_id, level=configuration.log_level, form=configuration.log_format)
+    with _start_failures(configuration), contextlib.closing(MachineDirectory(Path(configuration.data_dir))) as directory:
+        configuration = replace(configuration, invitation="") if directory.members() else _with_invitation(configuration)
+        return supervise(configuration, directory, tied=tied)
+
+
+@contextlib.contextmanager
+def _start_failures(configuration: NodeConfig) -> Iterator[None]:
+    """Convert errors from an unusable directory or address into CommandFailed."""
     try:
-        uvloop.run(_serve(configuration, tied))
+        yield
     except (OSError, Unavailable) as error:
         if isinstance(error, OSError) and (error.filename is not None or error.errno in DISK_ERRORS):
             raise CommandFailed(
@@ -77,7 +102,7 @@ def _with_invitation(configuration: NodeConfig) -> NodeConfig:
     return replace(configuration, invitation=Invitation.parse(line).text)
 
 
-async def _serve(configuration: NodeConfig, tied: bool) -> None:
+async def _serve(configuration: NodeConfig, tied: bool, supervised: bool) -> None:
     from cluster.node.node import Node
 
     node = Node(configuration, owns_process=True)
@@ -110,7 +135,7 @@ async def _serve(configuration: NodeConfig, tied: bool) -> None:
     await asyncio.wait((ended, stopped), return_when=asyncio.FIRST_COMPLETED)
     if ended.done():
         await asyncio.sleep(0)  # let a simultaneous signal be handled first
-        _end(configuration.node_id, ended, told=told.is_set())
+        _end(configuration.node_id, ended, told=told.is_set(), supervised=supervised)
     await node.stop()
     await ended
 
@@ -147,12 +172,14 @@ def _begin_again(invitation: str = "") -> NoReturn:
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
-def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False) -> NoReturn:
+def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False, supervised: bool = False) -> NoReturn:
     """Print the node's fatal error and exit immediately, like kill -9, leaving the disk unchanged.
 
     A normal Python exit frees objects that gRPC and RocksDB threads still use. That can crash and hide the real exit code.
 
     If the disk was only full or slow, the node restarts instead, unless it was asked to stop.
+
+    supervised: report an error that a restart can clear as a crash, so that the supervisor restarts the node.
     """
     error = ended.exception()
     assert error is not None, "the node stopped without being signaled"
@@ -174,7 +201,8 @@ def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False) -> No
     report(failed, as_json=False)
     logging.shutdown()
     sys.stderr.flush()
-    os._exit(failed.code)
+    may_clear = isinstance(error, StorageDamaged) or not isinstance(error, OperatorError)  # a start replaces a corrupt store
+    os._exit(Exit.NO if supervised and may_clear else failed.code)
 
 
 def _end_of_stdin(loop: asyncio.AbstractEventLoop, told: asyncio.Event) -> None:

@@ -14,11 +14,11 @@ from typing import Final
 
 from cluster.access import NODE_AUTHORITY
 from cluster.command_errors import WrongUsage
-from cluster.config import address_text
+from cluster.config import InitialNode, address_text
 from cluster.errors import ConfigurationInvalid, Unavailable
 from cluster.local.local_cluster import LocalCluster
 from cluster.node.membership.cluster_file import ClusterFile, load_cluster_file
-from cluster.node.membership.data_directory import load_directory_identity
+from cluster.node.membership.data_directory import load_directory_identity, process_directories
 from cluster.security.secrets import Secrets, SecretsFolder
 from cluster.security.tokens import TokenSigner
 
@@ -29,11 +29,14 @@ PROBE_TIMEOUT_S: Final = 1.0
 class NodeSecrets:
     """The identity and secrets of a local node, loaded from its data directory.
 
+    For the directory of a supervisor, this is the first of its nodes that is running.
+
     Raises WrongUsage if the directory is unreadable or is not a node's data directory.
     """
 
     def __init__(self, data_dir: Path) -> None:
         try:
+            data_dir = min(process_directories(data_dir).values(), key=_is_down, default=data_dir)
             identity, cluster = load_directory_identity(data_dir), load_cluster_file(data_dir)
             secrets = SecretsFolder(data_dir).load()
         except PermissionError as error:
@@ -98,16 +101,26 @@ def signing(secrets: Secrets, cluster_id: str, who: str) -> Callable[[], str]:
     return lambda: signer.create(who, TOKEN_TTL_S, int(time.time()))
 
 
+def _is_down(data_dir: Path) -> bool:
+    identity, cluster = load_directory_identity(data_dir), load_cluster_file(data_dir)
+    if identity is None or cluster is None:
+        return True
+    return not any(_listening_at(each) for each in cluster.peers if each.node_id == identity.node_id)
+
+
 def _reachable(cluster: ClusterFile, node_id: str) -> str:
-    """Return the node's advertised address, or loopback if that is unreachable from this machine, as behind NAT."""
     own = next((each for each in cluster.peers if each.node_id == node_id), None)
     if own is None:
         raise ConfigurationInvalid(f"the data directory has no address for {node_id}: pass it with --address")
-    places = [(own.host, own.client_port), ("127.0.0.1", own.client_port)]
-    for place in places:
+    return _listening_at(own) or address_text(own.host, own.client_port)
+
+
+def _listening_at(node: InitialNode) -> str | None:
+    """Return the node's advertised address, or loopback if only that is reachable from this machine, as behind NAT."""
+    for place in ((node.host, node.client_port), ("127.0.0.1", node.client_port)):
         try:
             with socket.create_connection(place, PROBE_TIMEOUT_S):
                 return address_text(*place)
         except OSError:
             continue
-    return address_text(*places[0])
+    return None

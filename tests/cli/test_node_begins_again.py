@@ -5,10 +5,13 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import pytest
 
+from cluster.cli.node_process import _end
 from cluster.command_errors import Exit
+from cluster.errors import IdentityFenced, StorageDamaged, SyncFailed
 from cluster.other_name import PACKAGE
 from tests.cli.terminal import environment
 
@@ -57,6 +60,21 @@ asyncio.run(ends())
         [sys.executable, "-c", code], env=environment(), capture_output=True, text=True, timeout=60, check=False
     )
     assert (ended.returncode, ended.stderr) == (Exit.DONE, "")
+
+
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [
+        (KeyError(), Exit.NO),
+        (StorageDamaged(""), Exit.NO),
+        (IdentityFenced(""), Exit.OPERATOR),
+        (SyncFailed(""), Exit.OPERATOR),
+    ],
+)
+def test_a_supervised_node_reports_a_crash_only_if_a_restart_can_help(error: Exception, code: Exit) -> None:
+    with patch("os._exit") as leave, patch("logging.shutdown"):
+        _end("n1", Mock(exception=lambda: error), supervised=True)
+    leave.assert_called_once_with(code)
 
 
 def test_a_program_of_the_user_with_the_same_name_is_not_started(tmp_path: Path) -> None:

@@ -46,6 +46,7 @@ from cluster.logs import log_event
 from cluster.node.disk_space import engine_settings
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file, store_cluster_file
 from cluster.node.membership.data_directory import (
+    PROCESSES_FILE,
     SECRETS,
     STORE,
     DirectoryIdentity,
@@ -53,6 +54,7 @@ from cluster.node.membership.data_directory import (
     identity_for_joining,
     load_directory_identity,
     open_directory,
+    process_directories,
 )
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.open_files import open_files
@@ -124,9 +126,18 @@ async def check_addresses(config: NodeConfig) -> None:
     path = Path(config.data_dir)
     if (path / CLUSTER_FILE).exists() or (path / STORE).exists():
         return
-    secure = _begins_secure(config) or bool(config.invitation) or (path / SECRETS).exists()
+    await check_free(config, (config.client_port,), has_secrets=(path / SECRETS).exists())
+
+
+async def check_free(config: NodeConfig, client_ports: Sequence[int], *, has_secrets: bool) -> None:
+    """Raise OSError unless these client ports and the node's other ports can be bound."""
+    secure = has_secrets or _begins_secure(config) or bool(config.invitation)
     client_host = config.secure_client_host if secure else config.client_host
-    places = [(config.host, config.peer_port), (config.host, config.gossip_port), (client_host, config.client_port)]
+    places = [
+        (config.host, config.peer_port),
+        (config.host, config.gossip_port),
+        *[(client_host, port) for port in client_ports],
+    ]
     places += [("127.0.0.1", port) for port in (config.http_port, config.metrics_port) if port]
     for host, port in places:
         server = await asyncio.get_running_loop().create_server(asyncio.Protocol, host, port, start_serving=False)
@@ -143,12 +154,13 @@ async def bootstrap(config: NodeConfig) -> Bootstrap:
     """
     os.makedirs(config.data_dir, exist_ok=True)
     path = Path(config.data_dir)
+    _check_single_node(path)
     cluster_file = load_cluster_file(path)
     identity = load_directory_identity(path)
     config = _with_address(config, cluster_file)
     joining = identity is not None and not identity.boot_generation
     if cluster_file is None and identity is not None and not joining:
-        cluster_file = _new_cluster(config)  # the directory was created by a release without this file
+        cluster_file = _new_cluster(config, identity.cluster_id)  # the directory was created by a release without this file
     gone = identity is None and not (path / STORE).exists()  # without IDENTITY, the store still identifies the node
     if cluster_file is None or joining or (not cluster_file.first and gone):
         if joining or config.join:
@@ -194,9 +206,15 @@ def _begins_secure(config: NodeConfig) -> bool:
     return bool(config.secrets_file) or makes
 
 
-def _new_cluster(config: NodeConfig) -> ClusterFile:
+def _new_cluster(config: NodeConfig, known_id: bytes = b"") -> ClusterFile:
+    """Return the initial configuration of a cluster. known_id: its ID, if the cluster already exists."""
     listed = config.initial_nodes or (configured_node(config),)
-    return ClusterFile(cluster_id_of(listed), listed, config.shard_count, config.replication_factor, listed)
+    cluster_id, shard_count = cluster_id_of(listed), config.shard_count
+    if config.processes.isdecimal() and config.sources()["shard_count"] == "default" and cluster_id != known_id:
+        shard_count = int(config.processes) * len(listed)
+        # Machines with different numbers of processes compute different shard maps, so they must not accept each other.
+        cluster_id = blake2b(b"%b%d" % (cluster_id, shard_count), digest_size=16, person=b"moot shards").digest()
+    return ClusterFile(cluster_id, listed, shard_count, config.replication_factor, listed)
 
 
 def cluster_id_of(nodes: tuple[InitialNode, ...]) -> bytes:
@@ -236,6 +254,12 @@ def _with_address(config: NodeConfig, cluster_file: ClusterFile | None) -> NodeC
     return config
 
 
+def _check_single_node(path: Path) -> None:
+    """Raise ConfigurationInvalid if `path` belongs to a supervisor. A node would take it for empty, and ignore its data."""
+    if (path / PROCESSES_FILE).exists() or process_directories(path):
+        raise ConfigurationInvalid(f"{path} holds the data of supervised nodes; start them with --processes", field="processes")
+
+
 def _check_beginning(config: NodeConfig, path: Path) -> None:
     """Raise ConfigurationInvalid unless the configuration explicitly creates a cluster, with an allowed number of nodes.
 
@@ -260,7 +284,7 @@ def _check_beginning(config: NodeConfig, path: Path) -> None:
 def _check_initial_nodes(config: NodeConfig, cluster_file: ClusterFile) -> None:
     """Raise WrongCluster if `initial_nodes` lists different nodes than at bootstrap. Changed addresses are allowed."""
     listed = config.initial_nodes
-    if not listed or cluster_id_of(listed) == cluster_file.cluster_id or not cluster_file.first:
+    if not listed or set(listed) == set(cluster_file.first) or not cluster_file.first:
         return
     if sorted(each.node_id for each in listed) != sorted(each.node_id for each in cluster_file.first):
         raise WrongCluster(

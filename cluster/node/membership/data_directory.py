@@ -48,6 +48,9 @@ SECRETS = "secrets"
 DAMAGED = "store.damaged"
 CORRUPT_FILE = "CORRUPT"
 IDENTITY_FILE = "IDENTITY"
+PROCESSES_FILE = "PROCESSES"
+PROCESS_PREFIX = "process-"
+"""The entries of a directory that holds the data directories of several nodes; see `cluster.supervisor.directory`."""
 NAMES = (
     STORE,
     SECRETS,
@@ -124,6 +127,17 @@ def open_directory(
         engine.close()
         raise
     return engine, identity
+
+
+def process_directories(path: Path) -> dict[int, Path]:
+    """Return the data directories of the supervised nodes in `path`, in order of their process numbers."""
+    suffixes = {each.name.removeprefix(PROCESS_PREFIX): each for each in path.glob(f"{PROCESS_PREFIX}[1-9]*")}
+    return dict(sorted((int(suffix), each) for suffix, each in suffixes.items() if suffix.isdecimal() and holds_node(each)))
+
+
+def holds_node(path: Path) -> bool:
+    """Whether a node has stored its identity, secrets or data in this directory."""
+    return any((path / name).exists() for name in (STORE, SECRETS, IDENTITY_FILE, CLUSTER_FILE))
 
 
 def note_failure(path: Path, error: BaseException) -> None:
