@@ -488,7 +488,8 @@ class NodeConfig:
         "The load above which the cluster splits a shard, as a percentage of one CPU core. The load is the time spent "
         "executing the shard's commands, and it must stay above this value for several minutes. A node uses only one core, "
         "and handling requests and responses takes about as long as executing the commands. A shard with a load of 25 "
-        "therefore occupies about half of a node. 0 disables splitting by load.",
+        "therefore occupies about half of a node. The shard is split only if another node can lead one half. 0 disables "
+        "splitting by load.",
         default=25,
     )
     runaway_cpu_ms: int = _setting(

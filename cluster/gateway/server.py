@@ -186,9 +186,17 @@ class Gateway:
         working = {worker.peer for worker in self._documents.workers}
         since_ms = {client: math.inf if client.peer in working else client.since_s * 1000 for client in self.clients}
         now_ms = asyncio.get_running_loop().time() * 1000
-        pages: dict[Client, Page] = {each: Page(each.session_id, each.dialed, each.watched) for each in self._http.pages}
+        pages: dict[Client, Page] = {
+            each: Page(each.session_id, self._with_own_port(each.dialed, directory.here), each.watched)
+            for each in self._http.pages
+        }
         for client, gateway in steering.moves(since_ms, pages, directory, others, now_ms, self._random):
             client.send_on(gateway)
+
+    def _with_own_port(self, dialed: str, here: str) -> str:
+        """Replace the shared port in an address by this node's own, because a page on either port is connected directly."""
+        host, _, port = dialed.rpartition(":")
+        return f"{host}:{here.rpartition(':')[2]}" if port == str(self._shared_port) else dialed
 
     async def stop(self, grace_ms: int = 500) -> None:
         """Report NOT_SERVING, redirect sessions to other gateways, and stop. Calls are aborted after `grace_ms`."""

@@ -375,7 +375,10 @@ async def test_a_page_that_is_asked_to_go_elsewhere_is_served_until_it_had_time_
         assert len(caller.backend.streams) == 2, "it may come back to its session"
 
 
-@pytest.mark.parametrize("proxy", [{}, {"x_forwarded_for": "127.0.0.2"}, {"host": "127.0.0.1:8080"}])
+SHARED = {"host": "127.0.0.1:7390"}
+
+
+@pytest.mark.parametrize("proxy", [{}, SHARED, {"x_forwarded_for": "127.0.0.2"}, {"host": "127.0.0.1:8080"}])
 async def test_a_page_is_sent_to_the_leader_of_its_room_unless_it_uses_a_proxy(proxy: dict[str, Any]) -> None:
     first = {**HELLO, "open": {"session": SESSION.hex(), "resumes": True}, **asked(1, sequence=1, create={})}
     async with serving() as caller, socket(caller.port, first=first, **proxy) as page:
@@ -383,11 +386,12 @@ async def test_a_page_is_sent_to_the_leader_of_its_room_unless_it_uses_a_proxy(p
         await page.reply(1)
         page.send(asked(2, watch={}))
         await page.reply(2)
+        caller.gateway._shared_port = 7390
         steering, leaders = Steering(), Leaders(f"localhost:{caller.port}", {"a": "127.0.0.1:7499"})
         for _ in range(4):
             caller.gateway.spread([("127.0.0.1:7499", 0)], steering, leaders)
         page.send({})
-        if not proxy:
+        if proxy in ({}, SHARED):
             assert (await page.message())["goaway"] == {"reason": "BALANCING", "gateways": ["127.0.0.1:7499"]}
         assert await page.message() == {}
 
