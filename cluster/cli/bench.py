@@ -69,7 +69,7 @@ def send(
     """
     if against not in ("", "etcd"):
         raise WrongUsage(f"--against must be etcd, not {against!r}")
-    wanted = _levels(levels)
+    wanted = positive_numbers("--levels", levels)
     from chaos.bench.send import bench_send
 
     found = measured(
@@ -88,11 +88,11 @@ def send(
     _show_send(found)
 
 
-def _levels(text: str) -> tuple[int, ...]:
-    """Parse the value of --levels. Raises WrongUsage."""
+def positive_numbers(option: str, text: str) -> tuple[int, ...]:
+    """Parse an option's comma-separated list of positive integers. Raises WrongUsage."""
     wanted = tuple(int(part) for part in text.split(",") if part.strip().isdecimal() and int(part))
     if not wanted or len(wanted) != len(text.split(",")):
-        raise WrongUsage(f"--levels {text!r} is not a list of numbers")
+        raise WrongUsage(f"{option} {text!r} is not a list of numbers")
     return wanted
 
 
@@ -626,7 +626,7 @@ def services(
     """
     from chaos.bench.services import FORMS, bench_services
 
-    wanted = _levels(levels)
+    wanted = positive_numbers("--levels", levels)
     found = measured(bench_services, folder, levels=wanted, seconds=seconds, repeat=repeat)
     shown = table("the services", ">in flight", ">requests/s", ">p50 ms", ">p99 ms", ">CPU us/request", ">lines of code")
     for level in found["levels"]:
@@ -775,7 +775,7 @@ def http(
 
     Example: moot bench http --levels 64
     """
-    wanted = _levels(levels)
+    wanted = positive_numbers("--levels", levels)
     from chaos.bench.http import WAYS, bench_http
 
     found = measured(bench_http, folder, levels=wanted, seconds=seconds, repeat=repeat)

@@ -87,12 +87,12 @@ async def load(calls: Sequence[Call], pids: Sequence[int], seconds: float, pause
             await full.wait()  # a slow system's first responses are unrepresentative, because its queue is not full yet
             gc.collect()
             gc.disable()
-            cpu_s, began_s = _cpu_s(pids), clock()
+            cpu_s, began_s = precise_cpu_s(pids), clock()
             measuring = True
             await asyncio.sleep(seconds)
             await answered.wait()
             measuring = False
-            wall_s, cpu_s = clock() - began_s, _cpu_s(pids) - cpu_s
+            wall_s, cpu_s = clock() - began_s, precise_cpu_s(pids) - cpu_s
             stopped = True
     except ExceptionGroup as failed:
         raise failed.exceptions[0] from None
@@ -102,7 +102,7 @@ async def load(calls: Sequence[Call], pids: Sequence[int], seconds: float, pause
     return Load(len(times) / wall_s, percentile(times, 50), percentile(times, 99), 1e6 * cpu_s / len(times)), answers
 
 
-def _cpu_s(pids: Iterable[int]) -> float:
+def precise_cpu_s(pids: Iterable[int]) -> float:
     """CPU time of processes, user and system, with that of threads that have ended."""
     if sys.platform == "linux":  # use CPU clock IDs as in clock_getcpuclockid(3), because /proc has only 10 ms resolution
         return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)

@@ -65,7 +65,7 @@ def ratios(measured: Iterable[Measured]) -> list[dict[str, Any]]:
 def cells(found: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
     """Yield the table's rows; see HEADS. A system that was not measured gets a row with the reason."""
     for row in found["rows"]:
-        figures = (_text(row[name], decimals) for name, decimals in COLUMNS.items())
+        figures = (spread_text(row[name], decimals) for name, decimals in COLUMNS.items())
         yield row["calls"], row["level"], row["way"], found["systems"][row["way"]]["kept"], *figures
     for name, why in (found["missing"] | found["failed"]).items():
         yield "", "", name, f"not measured: {why}", *("" for _ in COLUMNS)
@@ -74,7 +74,8 @@ def cells(found: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
 def sentences(found: Mapping[str, Any]) -> Iterator[str]:
     """Describe each ratio in a sentence."""
     for each in found["ratios"]:
-        yield f"{each['calls']}, {each['level']}: {each['way']} takes {_text(each['p50'], 2)} times as long as {each['to']}"
+        ratio = spread_text(each["p50"], 2)
+        yield f"{each['calls']}, {each['level']}: {each['way']} takes {ratio} times as long as {each['to']}"
 
 
 def markdown(found: Mapping[str, Any]) -> str:
@@ -89,7 +90,7 @@ def markdown(found: Mapping[str, Any]) -> str:
 
     def cell(place: tuple[str, str], way: str, figure: str) -> str:
         row = by_place.get((*place, way))
-        return _text(row[figure], COLUMNS[figure]) if row else ""
+        return spread_text(row[figure], COLUMNS[figure]) if row else ""
 
     heads = [f"{calls}, {level}: {UNITS[figure]}" for (calls, level), figure in figures.items()]
     lines = [["", "kept", *heads, "CPU us"], ["---", "---", *("---:" for _ in heads), "---:"]]
@@ -101,6 +102,7 @@ def markdown(found: Mapping[str, Any]) -> str:
     return "\n".join([*(f"| {' | '.join(line)} |" for line in lines), "", *(f"- {each}" for each in sentences(found))])
 
 
-def _text(found: Mapping[str, float], decimals: int) -> str:
+def spread_text(found: Mapping[str, float], decimals: int) -> str:
+    """Format a result of `spread` as its median, followed by its range."""
     median, low, high = (f"{found[name]:,.{decimals}f}" for name in ("median", "min", "max"))
     return median if low == high else f"{median} ({low} to {high})"

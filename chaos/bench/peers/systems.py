@@ -122,14 +122,21 @@ def by_http(port: int) -> Way:
 
 
 @asynccontextmanager
-async def workerd(folder: Path, programs: Programs) -> AsyncIterator[System]:
-    """Start workerd with SQLite-backed Durable Objects."""
-    program = await programs.from_npm("workerd")
+async def serve_workerd(folder: Path, program: str, config: Path) -> AsyncIterator[tuple[int, int]]:
+    """Start workerd, and yield its port and process ID. `config` must declare the socket `http` and the directory `disk`."""
     ((port,),) = choose_ports(1, 1)
     (folder / "objects").mkdir()
     places = f"--socket-addr=http={HOST}:{port}", f"--directory-path=disk={folder}/objects"
-    async with server(folder, [program, "serve", str(HERE / "workerd.capnp"), *places], [port]) as process:
-        yield System(f"workerd {version_of(program)}", "1 disk", [process.pid], {"workerd": by_http(port)})
+    async with server(folder, [program, "serve", str(config), *places], [port]) as process:
+        yield port, process.pid
+
+
+@asynccontextmanager
+async def workerd(folder: Path, programs: Programs) -> AsyncIterator[System]:
+    """Start workerd with SQLite-backed Durable Objects."""
+    program = await programs.from_npm("workerd")
+    async with serve_workerd(folder, program, HERE / "workerd.capnp") as (port, pid):
+        yield System(f"workerd {version_of(program)}", "1 disk", [pid], {"workerd": by_http(port)})
 
 
 @asynccontextmanager
