@@ -134,6 +134,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "bench": "send flood runaways strangers watch recover failover gossip idle aggregate query grow "
             "links services crowd tally http views steps wasm",
             "bench_peers": "peers",
+            "bench_rooms": "rooms",
         },
     ),
     "chaos": Group(
