@@ -1,11 +1,25 @@
 // The room of room.py as a Durable Object, at /ROOM/PLAYER. The output gate holds back each broadcast until the row is on disk.
 import { DurableObject } from "cloudflare:workers";
 
+const LOG_BYTES = 1000 * 4096; // SQLite starts to reuse its write-ahead log at this size
+const FILLER_BYTES = LOG_BYTES / 10;
+
 export class Room extends DurableObject {
   players = new Map(this.ctx.storage.kv.list());
   sockets = new Set();
+  warm = this.growLog();
 
-  fetch(request) {
+  /** Brings the log to its steady state, which would take 1,000 moves. Until then each sync extends the file, and is slower. */
+  async growLog() {
+    for (let pass = 1; pass <= LOG_BYTES / FILLER_BYTES; pass++) {
+      this.ctx.storage.kv.put("filler", new Uint8Array(FILLER_BYTES).fill(pass));
+      await this.ctx.storage.sync();
+    }
+    this.ctx.storage.kv.delete("filler");
+  }
+
+  async fetch(request) {
+    await this.warm;
     const [, , name] = new URL(request.url).pathname.split("/");
     const [client, server] = Object.values(new WebSocketPair());
     server.accept(); // the hibernation API costs more CPU time per message
