@@ -159,8 +159,8 @@ async def _leaderless(live: LiveCluster) -> str:
 async def _uneven(live: LiveCluster) -> str:
     """Placement balances leaders some time after the start. The measurement must wait for that."""
     placement = await until(lambda: live.ask(live.nodes[0], "ExplainPlacement", timeout_s=STATUS_TIMEOUT_S), "a controller")
-    leads = [node.leads for node in placement.nodes]
-    if sum(leads) and max(leads) - min(leads) < 2:
+    leads = [node.leads - (node.node_id == placement.node_id) for node in placement.nodes]  # shard 0 does not count
+    if sum(leads) > 0 and max(leads) - min(leads) < 2:
         return ""
     return ", ".join(f"{node.node_id} leads {node.leads}" for node in placement.nodes)
 

@@ -66,7 +66,8 @@ class Draft:
     holds, led: for each node, its current number of replicas of any kind, and the number of shards that it leads.
     replicas: the number of voters on each node once all planned orders are executed. Voters of the system shard are not
     counted.
-    leads: the number of shards that each node leads once all planned orders are executed.
+    leads: the number of shards that each node leads once all planned orders are executed. The system shard is not counted,
+    because it runs no documents.
     avoid: the (shard, node) pairs whose leadership transfer has recently timed out.
     uneven: whether replica rebalancing is pending.
     wrong_clocks: the nodes whose clocks are far from the cluster-wide median. `worse_clocks` decides whether such a node may
@@ -143,9 +144,9 @@ class Draft:
         assert place.leader is not None, "only leaders report"
         count = len(shards)
         self.led[place.leader] += count
-        self.leads[place.leader] += count
         is_system = shards[0] == SYSTEM_SHARD
         if not is_system:
+            self.leads[place.leader] += count
             for voter in place.voters:
                 self.replicas[voter] += count
         if not is_system or len(place.members) < len(self.view.nodes):
@@ -313,8 +314,9 @@ class Draft:
         assert leader is not None
         self.orders[shard] = Transfer(shard, to, cause, why)
         self.explained[shard] = Explanation(State.MOVING, f"transferring leadership to {to}: {why}")
-        self.leads[leader] -= 1
-        self.leads[to] += 1
+        if shard != SYSTEM_SHARD:
+            self.leads[leader] -= 1
+            self.leads[to] += 1
 
     def explain(self, shard: ShardId, state: State, why: str) -> None:
         """Record why a shard gets no order."""

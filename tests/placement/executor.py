@@ -256,7 +256,7 @@ class Executor:
 
     def leads(self) -> Counter[NodeId]:
         counts: Counter[NodeId] = Counter(dict.fromkeys(self.nodes, 0))
-        counts.update(shard.leader for shard in self.shards.values() if shard.leader is not None)
+        counts.update(shard.leader for shard in self.shards.values() if shard.leader is not None and shard.id != SYSTEM_SHARD)
         return counts
 
     def voters(self, number: int) -> set[str]:

@@ -383,6 +383,12 @@ def test_uneven_replicas_that_must_stay_where_they_are_do_not_keep_a_cluster_fro
     assert cluster.step().settled
 
 
+def test_the_leader_of_the_system_shard_leads_a_data_shard_too() -> None:
+    cluster = Executor(nodes("abc"), {0: list("cab"), 1: list("abc"), 2: list("abc"), 3: list("bac")})
+    cluster.settle()
+    assert cluster.leads() == {"a": 1, "b": 1, "c": 1}
+
+
 def test_leaders_are_balanced_one_at_a_time() -> None:
     cluster = Executor(nodes("abc"), {number: list("abc") for number in range(1, 10)})
     handed = 0

@@ -100,7 +100,7 @@ def leads(world: World) -> Counter[NodeId]:
     found: Counter[NodeId] = Counter(dict.fromkeys(world.names, 0))
     for node in world.nodes.values():
         if node.up:
-            found[node.name] += sum(replica.serves for replica in node.core.replicas.values())
+            found[node.name] += sum(replica.serves for replica in node.core.replicas.values() if replica.id != SYSTEM_SHARD)
     return found
 
 
