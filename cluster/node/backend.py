@@ -58,7 +58,7 @@ class ClientStream(NodeStream):
         self._calls = OpenCalls(times)
 
         def answered(events: list[Reply | Delta]) -> None:
-            if self._calls.any:  # a watch-only stream can receive a thousand events per second
+            if type(events[-1]) is Reply:  # replies come last, and most batches have only deltas
                 self._calls.answered(events, monotonic_ms())
             deliver(events)
 

@@ -78,18 +78,15 @@ class OpenCalls:
         self._times = times
         self._since_ms: dict[int, float] = {}
 
-    @property
-    def any(self) -> bool:
-        """Whether any call is in flight."""
-        return bool(self._since_ms)
-
     def since_ms(self, call: int, now_ms: float) -> float:
         """Return the arrival time of an in-flight call."""
         return self._since_ms.get(call, now_ms)
 
     def arrived(self, operations: Sequence[Operation], now_ms: float) -> None:
         """Record the arrival of a batch of calls."""
-        self._since_ms.update(dict.fromkeys([operation.id for operation in operations], now_ms))
+        since_ms = self._since_ms
+        for operation in operations:
+            since_ms[operation.id] = now_ms
 
     def answered(self, events: Sequence[Reply | Delta], now_ms: float) -> None:
         """Record the replies in a batch of events. Replies come last in a batch, so deltas are never scanned."""

@@ -12,7 +12,6 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
-from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from cluster.documents.canonical_json import SMALL_BYTES
@@ -31,7 +30,7 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, Term
 from cluster.raft.effects import Effects
 from cluster.raft.events import Propose, Read
 from cluster.session.failures import failure_of
-from cluster.session.operations import COMMAND_KINDS, Consistency, Kind, Operation, Reply
+from cluster.session.operations import COMMAND_KINDS, Consistency, Kind, Operation, Reply, are_commands
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.ready import ITSELF, NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
@@ -68,8 +67,6 @@ FEW = 8
 """Up to this many commands are proposed without admission control, unless recent commands were slow."""
 QUICK_MS = 5.0
 """An entry with few commands that is applied within this time is not charged to any sender's fair share."""
-
-_kind = attrgetter("kind")
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,7 +304,7 @@ class RequestTracker:
         if not self._arrived:
             self._arrived = []
         self._arrived.append((stream, operations))
-        if not operations or not COMMAND_KINDS.issuperset(map(_kind, operations)):
+        if not operations or not are_commands(operations):
             self._only_commands = False
 
     def close_stream(self, stream: StreamKey, *, lost: bool = False) -> None:

@@ -11,7 +11,7 @@ from cluster.errors import StaleRoute, StorageFull
 from cluster.ids import NodeId, ShardId
 from cluster.placement.recovery_sources import has_quorum
 from cluster.session.failures import failure_of
-from cluster.session.operations import COMMAND_KINDS, Kind, Operation, Reply
+from cluster.session.operations import COMMAND_KINDS, Kind, Operation, Reply, are_commands
 from cluster.shard.messages.ready import ForwardItem, GrantItem, StreamKey
 from cluster.shard.model.traces import Traces
 from cluster.shard.replica import ShardReplica
@@ -166,8 +166,7 @@ class Routes:
             full = f"too few replicas of shard {shard} have free disk space; full nodes: {', '.join(sorted(self.full_nodes))}"
             operations = self._refuse_commands(stream, operations, full)
         self._used(shard)
-        kinds = [operation.kind for operation in operations]
-        if Kind.WATCH in kinds or (Kind.QUERY in kinds and any(operation.stays for operation in operations)):
+        if not are_commands(operations) and any(operation.stays for operation in operations):
             self._schedule.watches(shard, stream)
         replica.submit(stream, operations)
         self._schedule.ready[shard] = None

@@ -52,6 +52,7 @@ WATCHES_SERVED_AT_ONCE = 256
 """The maximum number of watch group members that are served per turn."""
 DELTAS_PASSED_AT_ONCE = 4_096
 """The approximate limit on deltas delivered to those members per turn. A lagging member may be missing hundreds."""
+_SEND = Kind.SEND.value
 _OF_WATCHES = frozenset((Kind.WATCH, Kind.UNWATCH, Kind.ARGUMENTS, Kind.PRESENT))
 _RETRY_REASONS = frozenset((NotLeader.reason, StaleRoute.reason, Unavailable.reason, Overloaded.reason, CodeMissing.reason))
 _STREAM_FAILED = failure_of(
@@ -193,6 +194,9 @@ class Streams:
             for operation in operations:
                 if operation.kind != Kind.UNWATCH:
                     stream.ended.pop(operation.id, None)  # the ID is being reused
+        if len(operations) == 1 and (only := operations[0]).kind == _SEND:  # a page's usual batch needs no grouping
+            self._send(number, self._router.shard_of(only.space, only.key), [only], now_ms)
+            return
         groups: dict[ShardId, list[Operation]] = {}
         opening: dict[int, list[Operation]] = {}  # per watch, this batch's operations that open it or change its arguments
         withdrawn: set[int] = set()  # `id()` of operations whose watch is opened and closed in this batch
@@ -418,11 +422,13 @@ class Streams:
             self._drop_watch(number, stream, delta.watch)
             if watch.opening:
                 self._end_everywhere(number, watch)
-        elif (delta.epoch, delta.index) < (watch.epoch, watch.index):
+        elif delta.epoch < watch.epoch or (delta.index < watch.index and delta.epoch == watch.epoch):
             self._give_back(node, number, watch, delta)  # from an earlier subscription: the client is already further ahead
             return
-        elif not delta.reset and (began := (delta.from_epoch, delta.from_index, delta.from_arguments)) != watch.held:
-            if watch.opening and began != watch.opened_at:
+        elif not delta.reset and (
+            delta.from_index != watch.index or delta.from_epoch != watch.epoch or delta.from_arguments != watch.version
+        ):
+            if watch.opening and (delta.from_epoch, delta.from_index, delta.from_arguments) != watch.opened_at:
                 return  # from an earlier subscription: the current one starts at the client's position
             if (delta.epoch, delta.index, delta.arguments) >= watch.held:
                 # Either a delta was lost, or the watch was opened twice and this delta carries presence.

@@ -54,19 +54,19 @@ def assignments_patch(changes: list[Changes], field: str) -> Patch | None:
 
     The result equals that of `Trace.patch`, without the cost of a tree: no path can contain another, and none has moved.
     """
-    olds: dict[Path, Any] = {}
-    news: dict[Path, tuple[StateType, Any]] = {}
+    assigned: dict[Path, tuple[StateType, Any, Any]] = {}
     for change in changes:
         for operation, path, kind, plain, old in change.operations:
             if path[0] == field:
-                if operation != REPLACE or kind is None or not kind.leaf or int in map(type, path):  # arrays are aligned
+                if operation != REPLACE or kind is None or not kind.leaf:
                     return None
-                olds.setdefault(path, old)
-                news[path] = kind, plain
+                assigned[path] = kind, assigned[path][1] if path in assigned else old, plain
+    if int in map(type, chain.from_iterable(assigned)):
+        return None  # array elements must be aligned
     patch: Patch = []
-    for path in sorted(news):
-        kind, plain = news[path]
-        patch += diff_at(path, kind.to_json(olds[path]), kind.plain_to_json(plain), kind)
+    for path in sorted(assigned):
+        kind, old, plain = assigned[path]
+        patch += diff_at(path, kind.to_json(old), kind.plain_to_json(plain), kind)
     return patch
 
 

@@ -13,6 +13,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from heapq import nlargest
+from operator import itemgetter
 from typing import Final, Generic, TypeVar
 
 from cluster.documents.runtime import Outcome
@@ -169,14 +170,17 @@ class RecentWork:
 
 def _merged(spent_s: dict[Part, float]) -> dict[Part, float]:
     """Shrink a table by merging its cheapest entries by space and principal, or by space alone."""
-    longest_first = sorted(spent_s.items(), key=lambda one: -one[1])
+    longest_first = sorted(spent_s.items(), key=itemgetter(1), reverse=True)
     kept = dict(longest_first[:NAMES_MAX])
+    principals_max, spaces_max = NAMES_MAX + NAMES_MAX // 4, NAMES_MAX + NAMES_MAX // 2
     for ((space, _), principal, read), took_s in longest_first[NAMES_MAX:]:
-        for whose, room in ((principal, NAMES_MAX // 4), ("", NAMES_MAX // 2)):
-            part = ((space, ""), whose, read)
-            if part in kept or len(kept) < NAMES_MAX + room:
-                kept[part] = kept.get(part, 0.0) + took_s
-                break
+        part = ((space, ""), principal, read)
+        if part not in kept and len(kept) >= principals_max:
+            part = ((space, ""), "", read)
+        if part in kept:
+            kept[part] += took_s
+        elif len(kept) < spaces_max:
+            kept[part] = took_s
     return kept
 
 

@@ -352,8 +352,9 @@ class Batcher:
                     else:
                         like = None
                         command = self._command(operation)
-                        like = self._checked(operation, command)
-                        if like is None and is_document(operation.principal):
+                        if self._is_repeatable(command):
+                            like = self._checked(operation, command) if len(operations) > 1 else None
+                        elif is_document(operation.principal):
                             causes.append(operation.cause or UNKNOWN)
                         full = full or enough()
                 except StorageDamaged as error:
@@ -655,10 +656,14 @@ class Batcher:
             self._creating = {}
         self._creating.setdefault(name, code_hash)  # if several creations are in flight, the first one wins
 
-    def _checked(self, operation: Operation, command: LogCommand) -> _Checked | None:
-        """Return the validation result that similar messages directly after this one can reuse, if any."""
-        if command.kind != _SEND or self._shared.usage.closed(command.space):
-            return None  # a space with an exhausted balance accepts only duplicates, so each message must be checked
+    def _is_repeatable(self, command: LogCommand) -> bool:
+        """Return whether similar messages directly after this command can reuse its validation result.
+
+        A space with an exhausted balance accepts only duplicates, so each of its messages must be checked.
+        """
+        return command.kind == _SEND and not self._shared.usage.closed(command.space)
+
+    def _checked(self, operation: Operation, command: LogCommand) -> _Checked:
         return _Checked(operation, command.code_hash, self._shared.programs.get(command.code_hash).check_sent)
 
     def _check(self, operation: Operation) -> None:
