@@ -424,7 +424,7 @@ class SimulatedNode:
 
         self._arrive(take)
 
-    def ask(self, action: Callable[[NodeCore, float], None]) -> None:
+    def ask(self, action: Callable[[NodeCore, float], object]) -> None:
         """Run `action` inside the process, with the node core and the time. It must handle the errors that it expects."""
         self._arrive(lambda: action(self.core, self.clock_ms))
 
