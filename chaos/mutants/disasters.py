@@ -12,6 +12,7 @@ from chaos.mutants.reach import in_episode as _in
 from cluster.core.archiving.lost_code import LostCode
 from cluster.core.deploy import metadata
 from cluster.core.deploy.bundles import BundleFetch
+from cluster.core.node_core import NodeCore
 from cluster.core.replicas import aborts, halts, held, quorum_recovery
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.failures import ReplicaFailures
@@ -146,6 +147,11 @@ def silent_node_ignored(patch: Patch) -> None:
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
 def unsurveyed_node_joins(patch: Patch) -> None:
     patch.set(metadata, "missed_recovery", lambda *_: None)
+
+
+@mutant("a node does not register again when a peer falls silent", _in("two-unregistered-survivors"), checker="repairs")
+def silent_peer_not_asked(patch: Patch) -> None:
+    patch.set(NodeCore, "unanswering", property(lambda core: core.connected - core._heartbeats.identified))
 
 
 @mutant("a survivor from before a split keeps the range of the new shard", _in("missed-split"), checker="owners")

@@ -829,8 +829,8 @@ class NodeCore:
 
     @property
     def unanswering(self) -> set[NodeId]:
-        """The peers that accepted a connection from this node but have sent no heartbeat since."""
-        return self.connected - self._heartbeats.identified
+        """The connected peers that have sent this node no heartbeat yet, or have stopped doing so."""
+        return self.connected - (self._heartbeats.identified - self.liveness.silent)
 
     @property
     def lost(self) -> dict[ShardId, Held]:

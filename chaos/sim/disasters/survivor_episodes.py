@@ -141,6 +141,22 @@ async def unregistered_survivor(stage: Stage) -> None:
     stage.destroy(N1, N2, N3)
 
 
+async def two_unregistered_survivors(stage: Stage) -> None:
+    """Both survivors have just joined and are connected to each other, and neither registration is archived."""
+    world = stage.world
+    await stage.complete_archive()
+    await stage.ship()
+    stage.stall_uploads(N1, N2, N3)
+    await world.machines.add()
+    await world.machines.add()
+    survivors = world.machines.existing[3:]
+    await until(lambda: all(each.up and len(each.core.connected) == 4 and not each.core.unanswering for each in survivors))
+    stage.destroy(N1, N2, N3)
+    await stage.recover()
+    first, second = survivors
+    await until(lambda: first.name in second.core.peers and second.name in first.core.peers)
+
+
 async def unregistered_survivor_overtaken(stage: Stage) -> None:
     """An unregistered survivor recovers the system shard. Nodes join before the recovery is recorded, and are destroyed."""
     machines = stage.world.machines
