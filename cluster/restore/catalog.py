@@ -583,9 +583,10 @@ def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
         first = first_to_adopt(lines, catalog.divisions, shard, line, partial(_is_of_ancestor, archive, lines, shard, line))
         earlier, adopted = line.lineage.until(line.logged), [] if first is None else entries_after(line.segments, first - 1)
         _forget_entries(catalog, shard, line)
-        for each in adopted:
+        for each in sorted(adopted):
             with suppress(ObjectGone):
                 _note_log(catalog, each.name, [(part_of(shard, earlier, each.first, each.last), archive.entries(each))])
+                lines[shard, earlier.line].adopted.setdefault(number, each.first)
 
 
 def _is_of_ancestor(archive: Archive, lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:

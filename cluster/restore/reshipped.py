@@ -8,6 +8,9 @@ is lost before the fork is archived, these entries are only a copy of an earlier
 
 The catalog therefore removes them from the new timeline. They extend the earlier timeline if they agree with it and reach
 further. Otherwise they are ignored, as if they had never been archived.
+
+They still extend it after another recovery, because a restore falls back on them if that recovery is only partly archived
+(`cluster.restore.gaps`). They may never have been committed, so they fill that recovery's gaps only if the terms match.
 """
 
 from __future__ import annotations
@@ -20,10 +23,9 @@ from cluster.restore.restore_source import Divisions, LogLineage, LogLineages, o
 
 
 def is_stranded(lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:
-    """Whether a timeline's log ends before its fork, and no descendant timeline that has begun may need it to fill a gap."""
+    """Whether a timeline's log ends before its fork, and no descendant timeline's log may need it to fill a gap."""
     return line.ends_before_fork and not any(
-        other is not line and other.has_begun and line.lineage.line in other.lineage.numbers
-        for other in lines.of(shard).values()
+        other.logged >= other.lineage.fork and line.lineage.line in other.lineage.numbers for other in lines.of(shard).values()
     )
 
 
@@ -36,15 +38,23 @@ def first_to_adopt(
     source ships the parent's entries too.
     """
     earlier = line.lineage.until(line.logged)
-    if any(number > earlier.line and other is not line and other.has_begun for number, other in lines.of(shard).items()):
-        return None  # that timeline would fill its gaps with entries that may never have been committed
     end = _end_of(lines, divisions, shard, earlier)
+    first = max(min(line.segments).first, 1 if end is None else end[0] + 1)
+    if any(number > earlier.line and _supersedes(other, line, first) for number, other in lines.of(shard).items()):
+        return None
     if end is None:
         return None if is_of_ancestor() else LogIndex(1)
     index, term = end
     # The earlier timeline has only committed entries. A log that differs from it was left behind by a deposed leader.
     agrees = line.term_of(index) in (None, term)
     return LogIndex(index + 1) if agrees and line.logged > index else None
+
+
+def _supersedes(other: LogLineage, stranded: LogLineage, first: int) -> bool:
+    """Whether another timeline began before a stranded one, or has its own log from index `first` through its fork."""
+    if other.lineage.line < stranded.lineage.line:
+        return other.has_begun
+    return any(chain[0].first <= first and other.lineage.fork <= chain[-1].last for chain in other.chains())
 
 
 def _end_of(lines: LogLineages, divisions: Divisions, shard: ShardId, lineage: Lineage) -> tuple[LogIndex, Term | None] | None:

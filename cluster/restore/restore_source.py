@@ -118,6 +118,7 @@ class LogLineage:
     terms: the first and last archived index of each term.
     excluded: the bases from which the shard must not be restored.
     inherited: see `LogPart`.
+    adopted: the first index that each stranded timeline has added, by its number (`cluster.restore.reshipped`).
     """
 
     lineage: Lineage
@@ -127,6 +128,7 @@ class LogLineage:
     terms: dict[Term, tuple[LogIndex, LogIndex]] = field(default_factory=dict)
     excluded: set[BaseName] = field(default_factory=set)
     inherited: LogIndex | None = None
+    adopted: dict[int, LogIndex] = field(default_factory=dict)
 
     @property
     def sources(self) -> list[Base]:
@@ -453,11 +455,13 @@ def _is_shared(lines: LogLineages, history: Lineage, entries: Iterable[LogSegmen
 
 
 def _may_differ(line: LogLineage, parent: LogLineage | None, index: LogIndex) -> bool:
-    """Whether an entry before a fork may be an uncommitted one of the survivor, where the parent timeline has another.
+    """Whether an entry before a fork may differ from the parent timeline's, because either is a survivor's uncommitted one.
 
     The logs are equal up to `index` if both have entries of one term at or after it, because one leader wrote those.
     """
-    if line.inherited is None or not line.inherited < index < line.lineage.fork:
+    shippers = [] if parent is None else [number for number, first in parent.adopted.items() if first <= index]
+    is_of_sibling = bool(shippers) and max(shippers) != line.lineage.line
+    if not is_of_sibling and (line.inherited is None or not line.inherited < index < line.lineage.fork):
         return False
     return parent is None or not any(
         term in parent.terms and min(last, parent.terms[term][1]) >= index for term, (_, last) in line.terms.items()

@@ -69,12 +69,13 @@ class Bucket:
         recovered: tuple[int, ...] = (),
         day: int = 0,
         ends: int = HASH_SPACE,
+        lines: tuple[int, ...] = (),
     ) -> BaseName:
         """Add a base with one object."""
         self._bases += 1
-        name = BaseName(ShardId(shard), len(recovered), LogIndex(point), NodeId("n1"), 1, self._bases)
+        name = BaseName(ShardId(shard), lines[-1] if lines else len(recovered), LogIndex(point), NodeId("n1"), 1, self._bases)
         now_ms = NOON_MS + day * DAY_MS
-        end = BaseEnd(1, Term(1), LogIndex(through), now_ms, 0, ends, tuple(map(LogIndex, recovered)))
+        end = BaseEnd(1, Term(1), LogIndex(through), now_ms, 0, ends, tuple(map(LogIndex, recovered)), lines=lines)
         self.objects[name.records(0)] = encode_records(CLUSTER, 1, name, 0, [(b"space\0a", RECORD)])
         self.objects[name.end] = encode_end(CLUSTER, 1, name, end)
         return name

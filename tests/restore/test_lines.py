@@ -114,6 +114,37 @@ def test_such_a_line_does_not_hide_one_that_has_begun() -> None:
     assert path(bucket.past()) == [(1, 0, 1, 20), (1, FIRST, 21, 22)]
 
 
+@pytest.mark.parametrize(
+    ("shipped", "parent", "is_base"),
+    [
+        pytest.param(24, UNFORKED, True, id="a sibling's base"),
+        pytest.param(24, UNFORKED, False, id="a sibling's log after a gap"),
+        pytest.param(9, UNFORKED.forked(30, FIRST), True, id="a descendant's base"),
+    ],
+)
+def test_a_partly_archived_second_recovery_keeps_the_state_before_it(shipped: int, parent: Lineage, is_base: bool) -> None:
+    bucket, second = Bucket(), parent.forked(35, SECOND)
+    log(bucket, 1, 20)
+    log(bucket, 5, shipped, UNFORKED.forked(30, FIRST))
+    before = bucket.past()
+    if is_base:
+        bucket.base(40, 40, recovered=second.forks, lines=second.lines)
+    else:
+        log(bucket, 40, 41, second)
+    catalog = bucket.catalog()
+    catalog.cuts[1, SECOND] = 0
+    assert catalog.pasts()[0][1] == before
+
+
+@pytest.mark.parametrize(("term", "is_filled"), [(1, True), (2, False)])
+def test_a_stranded_line_fills_the_gap_of_a_sibling_only_if_the_terms_match(term: int, is_filled: bool) -> None:
+    bucket = Bucket()
+    log(bucket, 1, 20)
+    log(bucket, 5, 24, UNFORKED.forked(30, FIRST))
+    log(bucket, 23, 28, UNFORKED.forked(27, SECOND), term=term)
+    assert (1 in bucket.catalog().pasts()[0]) == is_filled
+
+
 def test_entries_that_a_child_has_from_its_parent_are_no_history_of_its_own() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)
