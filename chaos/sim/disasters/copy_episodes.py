@@ -84,6 +84,8 @@ async def source_without_history(stage: Stage) -> None:
     await stage.housekeep()
     await stage.housekeep()  # the log is truncated, so N4 needs a snapshot
     stage.ignore_history(N4)
+    changes = world.nodes[N2].core.changes
+    changes.has_files = lambda *_: False  # keeps N4 a learner: as a voter, it would form a quorum with N1
     move = world.loop.begin(stage.move(FIRST, N3, N4))
     await until(lambda: (joined := world.nodes[N4].core.replicas.get(FIRST)) is not None and joined.applied > 0)
     move.cancel()
