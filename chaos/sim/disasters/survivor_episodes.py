@@ -265,18 +265,24 @@ async def cut_before_fork(stage: Stage) -> None:
 
 async def only_voter_loses_tail(stage: Stage) -> None:
     """The disk of a shard's only voter loses the tail of the log, but keeps a checkpoint that includes the lost commands."""
+    node = stage.world.nodes[N1]
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3)
     await stage.write()
-    first_unsaved = await _save_one_record_ahead(stage)
+    for _ in range(3):  # a background checkpoint may save both documents, and under some random limits always does
+        first_unsaved = await _save_one_record_ahead(stage)
+        if node.core.replicas[FIRST].cache.written_through < first_unsaved:
+            break
 
     def lose_tail() -> None:
-        disk, batch = stage.world.nodes[N1].disk, Batch()
+        disk, batch = node.disk, Batch()
         batch.delete_range(Family.LOG, keys.log_entry(FIRST, first_unsaved), keys.log_entry(FIRST, LogIndex(keys.INDEX_MAX)))
         disk.write(batch)
         disk.sync()
 
     await _restart_after(stage, lose_tail)
+    if FIRST in node.core.replicas:  # if the loss went unnoticed, this command reuses a position
+        await stage.write(KEYS[1:2])
 
 
 async def _recover_from_learners(stage: Stage) -> tuple[asyncio.Future[Any], NodeId, NodeId]:
