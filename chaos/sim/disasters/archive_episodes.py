@@ -350,6 +350,7 @@ async def file_ahead_of_log(stage: Stage) -> None:
 async def file_in_covered_gap(stage: Stage) -> None:
     """Like `file_ahead_of_log`, but the command is truncated. After a restart, a base arrives before the log does."""
     await _ship_only_file(stage)
+    _flag_file_as_archived(stage)
     _run_retention_days_later(stage)
     named = (await stage.leader(FIRST)).core.replicas[FIRST].applied
     while any(stage.world.nodes[name].core.replicas[FIRST].raft.snapshot.index < named for name in (N1, N2, N3)):
@@ -394,6 +395,16 @@ async def _ship_only_file(stage: Stage) -> None:
     await until(lambda: bool(_store(stage).names(FILES)))
     await stage.ship()
     _audit_no_files(stage)
+
+
+def _flag_file_as_archived(stage: Stage) -> None:
+    """Make every node record that the file is archived, so that the next leader does not upload it again.
+
+    A follower clears the flag if the leader's notice arrives before it applies the command that references the file.
+    """
+    hash = hashlib.sha256(PICTURE).hexdigest()
+    for name in (N1, N2, N3):
+        stage.world.nodes[name].ask(lambda core, now_ms: core.files.note_archived(hash, core._turn.batch))
 
 
 def _audit_no_files(stage: Stage) -> None:
