@@ -491,7 +491,7 @@ class Session:
             batch = [event for event in batch if not self._drops(event)]
         if not batch:
             return
-        write = None if self._outgoing else self.write_through
+        write = None if self._outgoing_bytes else self.write_through  # it stays above 0 after an overflow has dropped events
         if write is not None and (len(batch) == 1 or sum(map(_size_of, batch)) <= self._limits.response_frame_bytes):
             self._settle(batch)
             write(batch)

@@ -73,8 +73,6 @@ class IntType(KeyType):
         return plain if -JSON_INT_MAX <= plain <= JSON_INT_MAX else str(plain)
 
     def from_json(self, value: Any, depth: int = 0) -> int:
-        if type(value) is int and INT_MIN <= value <= INT_MAX:
-            return value
         if type(value) is str:
             if not _INTEGER.match(value) or value == "-0":
                 raise ValueError("expected an integer or its decimal digits")

@@ -7,7 +7,7 @@ import pytest
 from cluster.documents.runtime import Emission
 from cluster.errors import InvalidArguments
 from cluster.ids import NodeId, Principal, ShardId
-from cluster.session.operations import Delta
+from cluster.session.operations import Delta, Reply
 from cluster.shard.apply.events import note_events
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
@@ -140,3 +140,18 @@ def test_nothing_is_left_of_a_crowd_when_everybody_has_gone() -> None:
     for stream in parts.streams:
         parts.fanout.close_stream(stream)
     assert (len(parts.fanout), list(parts.fanout.documents), parts.fanout._crowds._by_number) == (0, [], {})
+
+
+def test_a_sender_gets_its_delta_although_its_group_was_dissolved_during_the_round(monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = Crowded()
+    parts.change()
+    flush = Fanout.flush
+    monkeypatch.setattr("cluster.shard.reads.fanout.VIEWERS_AT_ONCE", 0)
+    monkeypatch.setattr(Fanout, "flush", lambda fanout, *_: flush(fanout, ReadyBuilder(), lambda: True))
+    parts.change()
+    assert parts.fanout.unfinished
+    parts.fanout.viewers(("tally", "a"))
+    turn = ReadyBuilder()
+    turn.reply(parts.streams[0], Reply(5))
+    parts.fanout.serve_answered(turn)
+    assert [delta.index for delta in turn.deltas[parts.streams[0]]] == [parts.live("a").index]

@@ -1,4 +1,4 @@
-"""Tests that the fast path for a frame with one `send` submits exactly what the general path would."""
+"""Tests that a session's fast paths, for a single `send` and for immediate writes, behave like its general paths."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ import pytest
 from cluster.errors import ClusterError
 from cluster.gateway import Limits, frames
 from cluster.gateway.identity import Caller
-from cluster.gateway.limits import NUMBER_MAX
+from cluster.gateway.limits import BURST_BYTES_MAX, NUMBER_MAX
 from cluster.gateway.session import Dependencies, Session
+from cluster.session.operations import Reply
 from cluster.v1 import documents_pb2 as wire
 from tests.gateway.serving import NOW_MS, SESSION
 
@@ -71,3 +72,15 @@ def test_the_fast_path_respects_the_limit_of_open_operations():
 @pytest.mark.parametrize("text", [encoded(SEND, SEND), encoded(SEND, token="t"), encoded(SEND | {"delete": {}}), b"{}"])
 def test_a_frame_with_anything_else_takes_the_general_path(text):
     assert frames.decode_send(text) is None
+
+
+def test_no_event_is_written_through_after_an_overflow_has_dropped_earlier_ones():
+    backend, failed, written = Mock(), Mock(), []
+    session = Session(backend, Limits(), Caller("ann@acme"), lambda: NOW_MS)
+    session.open(wire.SessionRequest(open=wire.Open(session=SESSION)), Dependencies(), Mock(), failed)
+    session.write_through, deliver = written.extend, backend.open.call_args.args[0]
+    deliver([Reply(1)])
+    deliver([Reply(2, payload=bytes(1 << 20))] * (1 + (BURST_BYTES_MAX >> 20)))
+    deliver([Reply(3)])
+    assert failed.called
+    assert written == [Reply(1)]
