@@ -240,6 +240,8 @@ INTERNAL: Mapping[str, str] = {
     "cluster.gateway.codec:FilePart": "documents.proto describes it, at `Read.upload`",
     "cluster.gateway.codec:ShownFile": "the gateway's view of a file that is read in parts",
     "cluster.gateway.codec:Found": "the gateway's view of a page",
+    "cluster.gateway.frames": "the JSON form of documents.proto",
+    "cluster.supervisor.directory": "a JSON list of process numbers, which no release has written yet",
     "cluster.gateway.worker_leases": "the gateway's view of a format that has samples",
     "cluster.gossip.broadcast": "classes of news inside one process",
     "cluster.gossip.messages:_Envelope": "a packet with encoded messages",
