@@ -118,7 +118,7 @@ class SimulatedNode:
         self._stopped_ms: float | None = None
         self._long_step_ms: float | None = None
         """When the current long step began, if the node is in one."""
-        self._deferred: list[tuple[int, Callable[[], None]]] = []
+        self._deferred: list[tuple[int, Callable[[], object]]] = []
         self._scheduled = False
         self._timer = 0
         self._timer_due_ms = -1.0
@@ -460,7 +460,7 @@ class SimulatedNode:
     def close_stream(self, stream: int) -> None:
         self._arrive(lambda: self._driver.close_stream(stream))
 
-    def _arrive(self, action: Callable[[], None]) -> None:
+    def _arrive(self, action: Callable[[], object]) -> None:
         """Handle an input now, or after a pause. An input for a dead process is lost."""
         if not self.up:
             return
@@ -476,11 +476,11 @@ class SimulatedNode:
         elif self.up:
             self._run_guarded(action)
 
-    def _take(self, action: Callable[[], None]) -> None:
+    def _take(self, action: Callable[[], object]) -> None:
         if self._run_guarded(action):
             self.wake()
 
-    def _run_guarded(self, action: Callable[[], None]) -> bool:
+    def _run_guarded(self, action: Callable[[], object]) -> bool:
         """Run `action`. Returns False if the process ended: by an injected crash, or by an error that a fault explains."""
         self.code.runs = True
         try:
