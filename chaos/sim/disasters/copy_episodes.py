@@ -127,15 +127,20 @@ async def source_lost_beside_diverged(stage: Stage) -> None:
     await _lose_source_beside(stage, diverged=True)
 
 
-async def second_voter_without_history(stage: Stage) -> None:
-    """N1 has a reserve, and its new replica votes before it has the command history. Then the source is destroyed."""
-    node = stage.world.nodes[N1]
+async def _lose_only_voter(stage: Stage) -> None:
+    """Make N3 the only voter of the first shard, and destroy it."""
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
     await stage.write(times=30)
     await stage.housekeep()
     await stage.housekeep()  # the log is truncated, so a new replica needs a snapshot
     stage.destroy(N3)
+
+
+async def second_voter_without_history(stage: Stage) -> None:
+    """N1 has a reserve, and its new replica votes before it has the command history. Then the source is destroyed."""
+    node = stage.world.nodes[N1]
+    await _lose_only_voter(stage)
     stage.ignore_history(N1)
     await stage.try_recovery(N3)
     await until(
@@ -161,12 +166,7 @@ async def child_without_history(stage: Stage) -> None:
 async def remote_voter_without_history(stage: Stage) -> None:
     """Like `second_voter_without_history`, but the second voter is N4, and N1 has only its reserve."""
     node = stage.world.nodes[N1]
-    await stage.elect(FIRST, N3)
-    await stage.demote_followers(FIRST)
-    await stage.write(times=30)
-    await stage.housekeep()
-    await stage.housekeep()  # the log is truncated, so a new replica needs a snapshot
-    stage.destroy(N3)
+    await _lose_only_voter(stage)
     stage.ignore_invitations(N1, FIRST)
     stage.ignore_history(N4)
     await stage.try_recovery(N3)
