@@ -12,12 +12,13 @@ import fcntl
 import os
 from collections.abc import Collection, Mapping
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
 from cluster.config import NodeConfig
 from cluster.durable_files import replace_file
-from cluster.errors import ConfigurationInvalid, DirectoryInUse, StorageDamaged, WrongCluster
+from cluster.errors import ConfigurationInvalid, DirectoryInUse, FormatTooNew, StorageDamaged, WrongCluster
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.node.membership.data_directory import (
     PROCESS_PREFIX,
@@ -27,8 +28,14 @@ from cluster.node.membership.data_directory import (
     process_directories,
 )
 
+FORMAT: Final = 1
 
-class _ProcessesFile(msgspec.Struct):
+
+class _Versioned(msgspec.Struct):
+    format: int
+
+
+class _ProcessesFile(_Versioned):
     used: list[int]
 
 
@@ -67,7 +74,7 @@ class MachineDirectory:
         """Durably add to `used`. Raises OSError."""
         used = self.used.union(members)
         if used != self.used:
-            replace_file(self.path / PROCESSES_FILE, msgspec.json.encode(_ProcessesFile(sorted(used))))
+            replace_file(self.path / PROCESSES_FILE, msgspec.json.encode(_ProcessesFile(FORMAT, sorted(used))))
             self.used = used
 
     def check(self, processes: Mapping[int, NodeConfig]) -> None:
@@ -86,7 +93,14 @@ class MachineDirectory:
 
 def _read_used(file: Path) -> set[int]:
     try:
-        return set(msgspec.json.decode(file.read_bytes(), type=_ProcessesFile).used)
+        content = file.read_bytes()
+        if (found := msgspec.json.decode(content, type=_Versioned).format) > FORMAT:
+            raise FormatTooNew(
+                f"{file} has format {found}, but this release supports at most {FORMAT}; use a newer release",
+                found=found,
+                supported=FORMAT,
+            )
+        return set(msgspec.json.decode(content, type=_ProcessesFile).used)
     except FileNotFoundError:
         return set()
     except msgspec.DecodeError as error:

@@ -14,7 +14,7 @@ import pytest
 
 from cluster.command_errors import Exit
 from cluster.config import NodeConfig, load
-from cluster.errors import ConfigurationInvalid, DirectoryInUse, StorageDamaged, WrongCluster
+from cluster.errors import ConfigurationInvalid, DirectoryInUse, FormatTooNew, StorageDamaged, WrongCluster
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import bootstrap
 from cluster.node.membership.data_directory import identity_for_joining
@@ -108,6 +108,17 @@ def test_a_machine_that_lost_all_data_does_not_start_over(machine: Machine) -> N
     shutil.rmtree(path)
     with pytest.raises(StorageDamaged, match="missing"):
         machine.directory.check(machine.layout)
+
+
+def test_the_list_of_processes_has_a_format_version(tmp_path: Path) -> None:
+    file = tmp_path / "PROCESSES"
+    file.write_text('{"format":1,"used":[2]}')
+    with closing(MachineDirectory(tmp_path)) as directory:
+        directory.record([1])
+    assert file.read_text() == '{"format":1,"used":[1,2]}'
+    file.write_text('{"format":2}')
+    with pytest.raises(FormatTooNew, match="format 2"):
+        MachineDirectory(tmp_path)
 
 
 def test_a_renamed_machine_is_refused(machine: Machine) -> None:

@@ -241,7 +241,7 @@ INTERNAL: Mapping[str, str] = {
     "cluster.gateway.codec:ShownFile": "the gateway's view of a file that is read in parts",
     "cluster.gateway.codec:Found": "the gateway's view of a page",
     "cluster.gateway.frames": "the JSON form of documents.proto",
-    "cluster.supervisor.directory": "a JSON list of process numbers, which no release has written yet",
+    "cluster.supervisor.directory": "a JSON file with its own version; tests/supervisor pins its bytes",
     "cluster.gateway.worker_leases": "the gateway's view of a format that has samples",
     "cluster.gossip.broadcast": "classes of news inside one process",
     "cluster.gossip.messages:_Envelope": "a packet with encoded messages",
