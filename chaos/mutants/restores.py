@@ -105,6 +105,11 @@ def gap_hidden_by_stale_range(patch: Patch) -> None:
     patch.set(restore, "refuse_gaps", lambda *arguments: None)
 
 
+@mutant("a restore reports only the logged commands of an orphan", _in("commands-before-orphan"), checker="losses")
+def base_of_orphan_unreported(patch: Patch) -> None:
+    patch.set(consistency, "_with_base", lambda archive, row, base, layout: row)
+
+
 @mutant("a recovery trusts a shard map from before another", _in("abandoned-child-recovered"), checker="losses")
 def abandoned_child_recovered(patch: Patch) -> None:
     patch.set(survivors, "successors_of", lambda *arguments: {})

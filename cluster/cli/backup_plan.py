@@ -96,7 +96,8 @@ def say_cut(row: dict[str, Any], prefix: str = "") -> None:
             entries = counted(each["entries"], "entry", "entries")
             commands = f" with {counted(each['commands'], 'command')}" if each["commands"] else ""
             since = f" since {moment(each['since_ms'], seconds=True)} UTC" if each["since_ms"] else ""
-            say(f"  shard {each['shard']}: {entries}{commands}{since}")
+            more = ", plus any commands that only its base has" if each["more_in_base"] else ""
+            say(f"  shard {each['shard']}: {entries}{commands}{since}{more}")
     if row["erased"]:
         say(f"{prefix}left out because of a later erasure: {counted(row['erased'], 'document')}")
     if row["erased_histories"]:

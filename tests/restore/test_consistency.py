@@ -265,7 +265,7 @@ def test_an_unannounced_shard_of_which_only_a_base_arrived_is_reported() -> None
     bank.lose_after(parent, last)
     bank.lose_after(0, decided)
     bank.keep_entries(child, 1, 0)
-    assert [(row.shard, row.in_latest) for row in bank.plan().left_out] == [(child, True)]
+    assert [(row.shard, row.in_latest, row.more_in_base) for row in bank.plan().left_out] == [(child, True, True)]
 
 
 @pytest.mark.parametrize("erased", ["target", "sender"])

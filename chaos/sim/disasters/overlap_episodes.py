@@ -140,6 +140,25 @@ async def erasure_before_orphan(stage: Stage) -> None:
     stage.resume_uploads(N2)
 
 
+async def commands_before_orphan(stage: Stage) -> None:
+    """Only a child's base has the commands from before its unarchived split. A consistent restore omits that child."""
+    world = stage.world
+    await elect_and_archive(stage, system=N3)
+    stage.stall_uploads(N2)
+    await stage.write([LAST_KEY])
+    written_ms = world.true_wall_ms
+    await stage.housekeep()
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.elect(child, N3)
+    await base_of(stage, child)
+    await stage.write([LAST_KEY])
+    await stage.ship()
+    plan = plan_restore(world.stores.archive_of(world.machines.cluster))
+    if child not in plan.catalog.mapped and not any(row.since_ms <= written_ms for row in plan.left_out):
+        raise Violation("losses", f"a restore omits older commands of shard {child} than it reports: {plan.left_out}")
+    stage.resume_uploads(N2)
+
+
 async def abandoned_child_in_map(stage: Stage) -> None:
     """A recovery abandons a split. The parent's new timeline is archived, but that of the system shard is not."""
     await elect_and_archive(stage, system=N2)

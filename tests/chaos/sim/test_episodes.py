@@ -56,6 +56,7 @@ RARER = (
     "narrow_base_kept",
     "reshipped_entries_not_audited",
     "gap_hidden_by_stale_range",
+    "base_of_orphan_unreported",
     "abandoned_child_recovered",
     "fork_without_cessions",
     "unrecorded_recovery_undated",
