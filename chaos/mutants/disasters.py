@@ -37,6 +37,7 @@ from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system import recoveries
 from cluster.storage.records import RecordStore
@@ -313,6 +314,17 @@ def ceded_history_erased(patch: Patch) -> None:
 @mutant("a corrupt reserve is erased before a base is loaded", _in("base-over-corrupt-reserve"), checker="losses")
 def corrupt_reserve_erased_early(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "set_aside_corrupt", lambda recovery, order: None)
+
+
+@mutant("a base is cut to the range of the replica that it replaces", _in("base-over-empty-parent"), checker="losses")
+def base_cut_to_old_range(patch: Patch) -> None:
+    write = StoredShard.write
+    patch.set(StoredShard, "write", lambda *arguments, **_: write(*arguments))
+
+
+@mutant("an empty replica of an abandoned child remains", _in("base-beside-empty-child"), checker="repairs")
+def empty_child_kept(patch: Patch) -> None:
+    patch.set(quorum_recovery.QuorumRecovery, "_remove_abandoned", lambda recovery, continuations: None)
 
 
 @mutant("corruption hides the timeline of a copy", _in("reserve-of-unknown-line"), checker="losses")

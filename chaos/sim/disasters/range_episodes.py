@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 from chaos.sim.disasters.split_episodes import base_of, elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
+from cluster.core.replicas.splits import SplitExecutor
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
 
-N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
-PARENT = ShardId(1)
+N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
+PARENT, CHILD = ShardId(1), ShardId(2)
 MIDDLE = HASH_SPACE // 2
 
 
@@ -71,6 +73,40 @@ async def orphaned_child(stage: Stage) -> None:
     """The archive has a child shard, but the split entry is in neither the survivor's log nor any archived log."""
     await _miss_split(stage, system=N2)
     stage.destroy(N2, N3)
+
+
+async def base_over_empty_parent(stage: Stage) -> None:
+    """The survivor has a new, empty replica of a parent, whose split is in neither the archive nor the shard map."""
+    await _archive_documents(stage)
+    await _invite_after_split(stage, PARENT)
+
+
+async def base_beside_empty_child(stage: Stage) -> None:
+    """Like `base_over_empty_parent`, but the empty replica is the child's."""
+    await _archive_documents(stage)
+    await _invite_after_split(stage, CHILD)
+
+
+async def _archive_documents(stage: Stage) -> None:
+    """Archive a base that has all documents, and stall all later uploads."""
+    await elect_and_archive(stage, system=N2)
+    await stage.write(times=4)
+    stage.expect_no_loss()
+    await stage.housekeep()
+    await stage.ship()
+    stage.stall_uploads(N1, N2, N3)
+
+
+async def _invite_after_split(stage: Stage, shard: ShardId) -> None:
+    """Split the parent. Destroy its voters as soon as N4 has an empty replica of `shard`, before the split is reported."""
+    with patch.object(SplitExecutor, "_report_done"):
+        splitting = stage.world.loop.begin(stage.begin_split(PARENT, MIDDLE))
+        await stage.leader(CHILD)
+        splitting.cancel()
+        adding = stage.world.loop.begin(stage.add_voter(shard, N4))
+        await until(lambda: shard in stage.world.nodes[N4].core.replicas, every_s=0.0001)
+        adding.cancel()
+        stage.destroy(N1, N2, N3)
 
 
 async def _replace_survivor(stage: Stage) -> None:

@@ -114,7 +114,7 @@ class ArchivedReplicas:
 
     def write(self, order: ShardRecovery, records: list[Piece], now_ms: float) -> None:
         """Store the next checkpoints of the base. Raises InvalidName unless they sort after the earlier ones."""
-        self._receiving(order, now_ms).stored.write(records, LogIndex(0), self._context.turn)
+        self._receiving(order, now_ms).stored.write(records, LogIndex(0), self._context.turn, owned=(order.start, order.end))
 
     def stage(self, shard: ShardId, run: Run, line: int) -> None:
         """Buffer the next entries until the base is installed. For `line`, see `append`. Raises StaleConfiguration."""

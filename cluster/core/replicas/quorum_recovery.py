@@ -181,6 +181,14 @@ class QuorumRecovery:
         for node in sorted(nodes - self._barred):
             self._barred.add(node)
             node_metadata.remember_barred(self._turn.batch, node)
+        self._remove_abandoned(continuations)
+
+    def _remove_abandoned(self, continuations: Sequence[Continuation]) -> None:
+        """Remove the empty replicas of shards whose split the plan undoes. They would keep the range from their parents."""
+        for shard, replica in list(self._replicas.items()):
+            is_empty = not (replica.raft.configuration.voters or replica.stored.newest_entry)
+            if is_empty and any(each.start < replica.shard.start < each.end for each in continuations):
+                self._held.remove(shard, Term(0))
 
     def lost_members(self, replica: ShardReplica, vacated: Collection[NodeId], now_ms: float) -> list[ReplicaId]:
         """Return the members that are on fenced or vacated nodes, or that have lost their logs.

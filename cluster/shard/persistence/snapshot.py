@@ -310,13 +310,21 @@ class StoredShard:
             self._note(msgspec.structs.replace(self.partial, point=point), turn.batch)
 
     def write(
-        self, pieces: list[Piece], through: LogIndex, turn: ReadyBuilder, interval_end: int = 0, doubted: bool = False
+        self,
+        pieces: list[Piece],
+        through: LogIndex,
+        turn: ReadyBuilder,
+        interval_end: int = 0,
+        doubted: bool = False,
+        *,
+        owned: Interval = (0, 0),
     ) -> None:
         """Store the next checkpoints. Raises InvalidName, without changing anything, if a name is invalid or out of order.
 
         through: the sender's applied index. After a restart, its checkpoints can include later entries.
         interval_end: the end of the hash range of the sender's shard, or 0 if it is unknown.
         doubted: whether the sender's checkpoints may be wrong.
+        owned: hashes that the replica will own after the switch, even if it does not own them now.
         """
         partial = self.partial
         assert partial is not None, "a snapshot transfer has started"
@@ -326,7 +334,7 @@ class StoredShard:
             keys.check_record_name(name)
         for name, body in pieces:
             document = keys.document_of(name)
-            if not self._cache.owns(document.space, document.key):
+            if not (self._cache.owns(document.space, document.key) or owned[0] <= key_hash(*document) < owned[1]):
                 continue  # the sender has not applied a split yet, and nothing would clean up this checkpoint
             self._records.put_named(turn.batch, partial.generation, name, body)
             with suppress(StorageDamaged):  # a later use of the checkpoint reports the corruption

@@ -23,6 +23,8 @@ from tests.seeds import first_seed, share
 RARER = (
     "unwell_survivor_ignored",
     "only_voter_given_up",
+    "base_cut_to_old_range",
+    "empty_child_kept",
     "records_of_source_unread",
     "gap_of_earlier_archive_ignored",
     "files_of_late_log_trusted",
