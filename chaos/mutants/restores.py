@@ -299,6 +299,14 @@ def files_of_unreadable_log_expire(patch: Patch) -> None:
     before = patch.set(retention, "_parts", parts)
 
 
+@mutant("retention assumes that an unreadable manifest lists no files", _in("file-of-unreadable-base"), checker="archives")
+def files_of_unreadable_base_expire(patch: Patch) -> None:
+    def read_ends(*arguments: Any) -> Any:
+        return *before(*arguments)[:2], []
+
+    before = patch.set(retention, "_read_ends", read_ends)
+
+
 @mutant("retention lets a base from an abandoned run replace older ones", _in("abandoned-base-retained"), checker="archives")
 def abandoned_base_replaces_others(patch: Patch) -> None:
     patch.set(retention, "parse_hint", lambda name: None)

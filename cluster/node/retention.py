@@ -101,13 +101,7 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
     """
     folders = [folder for line in store.folders(BASES) for folder in store.folders(line)]
     bases = [base for base in map(parse_base_name, folders) if base is not None]
-    complete: dict[BaseName, BaseEnd] = {}
-    named: set[str] = set()
-    for base in bases:
-        with suppress(ArchiveDamaged):  # the base was never completed
-            body = store.read(base.end)
-            complete[base] = decode_end(body, cluster, base)
-            named |= decode_files(body, cluster, base)
+    complete, named, unreadable = _read_ends(store, cluster, bases)
     for base, end in complete.items():
         _check_known(known, base.end, base.shard, base.line, day_of(end.now_ms))
     hints = list(map(parse_hint, store.names(HINTS)))
@@ -137,12 +131,32 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
         if day < PACKS + needed.packs_day:
             for page in store.pages(day):
                 yield from [(name, not needed.has_pack(name)) for name in page]
+    for name in unreadable:
+        _warn(ArchiveDamaged(f"{name} cannot be read, so all large files are kept, even erased data", object=name))
+        needed = needed._replace(files_day="")
     again = [each for each in hints if isinstance(each, NamedAgain)]
     named.update([each.hash for each in again if each.day >= needed.files_day])
     yield from [(str(each), each.day < needed.files_day) for each in again]
     for page in store.pages(FILES):
         files = [(name, parse_file_name(name)) for name in page]
         yield from [(name, file is not None and not needed.has_file(file, named)) for name, file in files]
+
+
+def _read_ends(store: ObjectStore, cluster: str, bases: list[BaseName]) -> tuple[dict[BaseName, BaseEnd], set[str], list[str]]:
+    """Return the readable manifests, the large files that they list, and the names of the unreadable manifests."""
+    complete: dict[BaseName, BaseEnd] = {}
+    named: set[str] = set()
+    unreadable = []
+    for base in bases:
+        try:
+            body = store.read(base.end)
+            complete[base] = decode_end(body, cluster, base)
+            named |= decode_files(body, cluster, base)
+        except ObjectGone:
+            continue  # the base was never completed
+        except ArchiveDamaged:
+            unreadable.append(base.end)
+    return complete, named, unreadable
 
 
 def _check_known(known: KnownHistory, name: str, shard: ShardId, line: int, day: str) -> None:

@@ -325,9 +325,7 @@ async def old_file_named_again(stage: Stage) -> None:
     await until(lambda: bool(store.names(FILES)))
     await stage.ship()
     await _send(stage, uploading.SPACE, "take_down", name="picture")
-    for piece in filter(None, map(parse_file_name, store.names(FILES))):
-        store.create(str(piece._replace(day=day_of(world.true_wall_ms - 10 * DAY_MS))), store.read(str(piece)))
-        store.delete(str(piece))
+    _backdate_files(stage)
     await hang_picture(stage)
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
@@ -380,6 +378,34 @@ async def file_of_unreadable_log(stage: Stage) -> None:
     objects |= logs
     if not verify(world.stores.archive_of(world.machines.cluster)).files:
         raise Violation("archives", "retention has kept an unreadable log object, but deleted the file that it references")
+
+
+async def file_of_unreadable_base(stage: Stage) -> None:
+    """A large file is archived days before its command. Retention runs while the bases that list it have a corrupt `end`."""
+    world, store = stage.world, _store(stage)
+    await _ship_only_file(stage)
+    before = store.names(BASES)
+    _backdate_files(stage)
+    hold = (await stage.leader(FIRST)).core.replicas[FIRST].archive
+    assert hold is not None, "the episode has an archive"
+    hold.since_ms -= 10 * DAY_MS
+    await _resume_and_check_file(stage)
+    copy = dict(world.stores.bucket.objects)
+    for name in store.names(BASES):
+        if name not in before and name.endswith("/end"):
+            _tear(stage, name)
+    _run_retention_days_later(stage)
+    if not store.names(FILES):
+        raise Violation("archives", "retention has kept a base with a corrupt manifest, but deleted the file that it lists")
+    world.stores.bucket.objects |= copy
+
+
+def _backdate_files(stage: Stage) -> None:
+    """Make the archived files ten days old."""
+    store = _store(stage)
+    for piece in filter(None, map(parse_file_name, store.names(FILES))):
+        store.create(str(piece._replace(day=day_of(stage.world.true_wall_ms - 10 * DAY_MS))), store.read(str(piece)))
+        store.delete(str(piece))
 
 
 async def _ship_only_file(stage: Stage) -> None:

@@ -30,6 +30,7 @@ RARER = (
     "files_of_late_log_trusted",
     "files_of_covered_gap_trusted",
     "files_of_unreadable_log_expire",
+    "files_of_unreadable_base_expire",
     "parked_document_blocks_bases",
     "survivor_with_lost_log_erased",
     "halted_survivor_erased",
