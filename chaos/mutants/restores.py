@@ -110,6 +110,11 @@ def base_of_orphan_unreported(patch: Patch) -> None:
     patch.set(consistency, "_with_base", lambda archive, row, base, layout: row)
 
 
+@mutant("a target time hides a base that is ahead of the log", _in("time-after-unlogged-base"), checker="losses")
+def unlogged_base_cut_off(patch: Patch) -> None:
+    patch.set(catalog, "_has_base_beyond_log", lambda *arguments: False)
+
+
 @mutant("a recovery trusts a shard map from before another", _in("abandoned-child-recovered"), checker="losses")
 def abandoned_child_recovered(patch: Patch) -> None:
     patch.set(survivors, "successors_of", lambda *arguments: {})

@@ -458,8 +458,16 @@ def _cut(catalog: Catalog, last_in: Callable[[LogSegment], LogIndex]) -> None:
         return
     for key, line in catalog.lines.items():
         later = line.later_than(catalog.at_ms)
-        if line.segments:
-            catalog.cuts[key] = max([each.last for each in line.segments]) if later is None else last_in(later)
+        if later is not None:
+            catalog.cuts[key] = last_in(later)
+        elif line.segments and not _has_base_beyond_log(line, catalog.at_ms):
+            catalog.cuts[key] = line.logged
+
+
+def _has_base_beyond_log(line: LogLineage, at_ms: float) -> bool:
+    """Whether a base from before the target time has entries after the archived log. A cut would hide that base."""
+    logged = line.logged
+    return any(each.end.through > logged and each.end.now_ms <= at_ms for each in line.sources)
 
 
 # -- bases -------------------------------------------------------------------------------------------------------------------

@@ -346,7 +346,7 @@ def _newest_metadata(archive: Archive, catalog: Catalog) -> ClusterMetadata | No
     command that is not yet known to crash nodes. And only the metadata records when a shard was recovered, because the
     recovery's entry has no timestamp.
     """
-    if catalog.cuts:
+    if catalog.at_ms < math.inf:
         with suppress(ArchiveDamaged):
             return replay_metadata(archive, past_of(catalog.lines, catalog.divisions, SYSTEM_SHARD)).metadata
     return None

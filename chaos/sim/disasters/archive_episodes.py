@@ -149,6 +149,24 @@ async def base_ahead_of_log(stage: Stage) -> None:
     stage.destroy_all()
 
 
+async def time_after_unlogged_base(stage: Stage) -> None:
+    """A base arrives before the log entries that it contains. A restore targets a time after that base."""
+    world = stage.world
+    await stage.write()
+    await stage.complete_archive()
+    stage.stall_uploads(N1, N2, N3, prefix=LOGS)
+    archive = world.stores.archive_of(world.machines.cluster)
+    while not plan_restore(archive).left_out:
+        await stage.write()
+        await stage.housekeep()
+    newest = plan_restore(archive, latest=True)
+    for latest in (True, False):
+        plan = plan_restore(archive, newest.newest_ms + 1, latest=latest)
+        if plan.pasts[FIRST].last < newest.pasts[FIRST].last and (latest or not plan.left_out):
+            raise Violation("losses", f"a restore omits a base from before its target time, and reports {plan.left_out}")
+    stage.resume_uploads(N1, N2, N3)
+
+
 async def packs_deleted(stage: Stage) -> None:
     """The packs of cold documents are missing from the archive while the operator plans a restore. They are then put back."""
     world = stage.world

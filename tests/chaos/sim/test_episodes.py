@@ -60,6 +60,7 @@ RARER = (
     "reshipped_entries_not_audited",
     "gap_hidden_by_stale_range",
     "base_of_orphan_unreported",
+    "unlogged_base_cut_off",
     "abandoned_child_recovered",
     "fork_without_cessions",
     "unrecorded_recovery_undated",
