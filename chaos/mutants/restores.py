@@ -278,6 +278,11 @@ def files_of_covered_gap_trusted(patch: Patch) -> None:
     patch.set(archiving, "_follows_gap", lambda *_: False)
 
 
+@mutant("files count as archived after a gap before a shard's first log", _in("file-before-first-log"), checker="archives")
+def files_before_first_log_trusted(patch: Patch) -> None:
+    patch.set(archiving, "_follows_gap", lambda part, archived: 0 < archived.through < part.first - 1)
+
+
 @mutant("audits ignore code that only a base references", _in("old-code-deleted"), checker="archives")
 def old_code_not_audited(patch: Patch) -> None:
     patch.set(CodeShipper, "require", lambda *_: None)

@@ -366,6 +366,16 @@ async def file_ahead_of_log(stage: Stage) -> None:
 async def file_in_covered_gap(stage: Stage) -> None:
     """Like `file_ahead_of_log`, but the command is truncated. After a restart, a base arrives before the log does."""
     await _ship_only_file(stage)
+    await _expire_file_in_covered_gap(stage)
+
+
+async def file_before_first_log(stage: Stage) -> None:
+    """Like `file_in_covered_gap`, but the shard has shipped no log since its leader started over."""
+    await _ship_only_file(stage, refills_log=False)
+    await _expire_file_in_covered_gap(stage)
+
+
+async def _expire_file_in_covered_gap(stage: Stage) -> None:
     _flag_file_as_archived(stage)
     _run_retention_days_later(stage)
     named = (await stage.leader(FIRST)).core.replicas[FIRST].applied
@@ -426,15 +436,20 @@ def _backdate_files(stage: Stage) -> None:
         store.delete(str(piece))
 
 
-async def _ship_only_file(stage: Stage) -> None:
-    """Make an idle shard reference a large file, and archive the file but not the command."""
+async def _ship_only_file(stage: Stage, *, refills_log: bool = True) -> None:
+    """Make an idle shard reference a large file, and archive the file but not the command.
+
+    refills_log: whether the leaders, which first start over, may ship their earlier entries again.
+    """
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await stage.write()
     await stage.complete_archive()
     _delete(stage, BASES)  # so that no log follows the new bases
     stage.world.archives.exchanged(emptied=True)
-    await stage.complete_archive()
+    if refills_log:
+        await stage.complete_archive()
     stage.stall_uploads(N1, N2, N3, prefix=LOGS)
+    await until(lambda: sum(name.endswith("/end") for name in _store(stage).names(BASES)) >= 2)
     await hang_picture(stage)
     await until(lambda: bool(_store(stage).names(FILES)))
     await stage.ship()

@@ -409,7 +409,7 @@ class Archiver:
             if part.first > part.last and part.last <= before.through:  # the shard is idle
                 continue
             was_cut = _follows_gap(part, before)
-            self.gaps += was_cut
+            self.gaps += was_cut and before.through > 0  # after a split or a refill, the log may start at any index
             base, gap = before.base, before.gap
             skips = part.first > max(before.through, base) + 1
             if skips:
@@ -423,7 +423,7 @@ class Archiver:
             healed = max(before.healed, shipped.healed.get(part.shard, before.healed))
             archived = replace(audited, through=max(before.through, part.last), base=base, healed=healed, gap=gap)
             # Retention cannot tell a shard that ships no log from an idle one, so it may have deleted the files of that period.
-            if (skips or was_cut or now_ms - replica.archive.since_ms >= LATE_MS) and self._may_have_files(replica):
+            if (was_cut or now_ms - replica.archive.since_ms >= LATE_MS) and self._may_have_files(replica):
                 archived = replace(archived, base=LogIndex(0), files_checked=False)
                 self.files.look_again(replica.id)
             self._note(replica, replica.archive, archived, shipped.began_ms)
@@ -497,8 +497,8 @@ class Archiver:
 
 
 def _follows_gap(part: LogPart, archived: Archived) -> bool:
-    """Whether entries are missing between the archived log and `part`, even if a base already includes them."""
-    return 0 < archived.through < part.first - 1
+    """Whether entries just before `part` were not shipped, even if a base includes them or `part` is the shard's first."""
+    return archived.through < part.first - 1
 
 
 def _has_shipped(replica: ShardReplica) -> bool:

@@ -29,6 +29,7 @@ RARER = (
     "gap_of_earlier_archive_ignored",
     "files_of_late_log_trusted",
     "files_of_covered_gap_trusted",
+    "files_before_first_log_trusted",
     "files_of_unreadable_log_expire",
     "files_of_unreadable_base_expire",
     "parked_document_blocks_bases",
