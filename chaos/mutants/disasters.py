@@ -327,6 +327,11 @@ def empty_child_kept(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "_remove_abandoned", lambda recovery, continuations: None)
 
 
+@mutant("a reserve of an abandoned child narrows its parent", _in("reserve-of-abandoned-child"), checker="repairs")
+def parent_narrowed_by_reserve(patch: Patch) -> None:
+    patch.set(held, "skips_terms", lambda earlier, later: False)
+
+
 @mutant("corruption hides the timeline of a copy", _in("reserve-of-unknown-line"), checker="losses")
 def line_of_corrupt_copy_unknown(patch: Patch) -> None:
     patch.set(SurvivingReplica, "may_hide_line", False)

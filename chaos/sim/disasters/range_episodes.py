@@ -15,6 +15,7 @@ from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
+    from cluster.core.node_core import NodeCore
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 PARENT, CHILD = ShardId(1), ShardId(2)
@@ -85,6 +86,46 @@ async def base_beside_empty_child(stage: Stage) -> None:
     """Like `base_over_empty_parent`, but the empty replica is the child's."""
     await _archive_documents(stage)
     await _invite_after_split(stage, CHILD)
+
+
+async def reserve_of_abandoned_child(stage: Stage) -> None:
+    """N4 has a corrupt reserve of a child that a second recovery abandons. N4 then joins the parent, and becomes its leader."""
+    nodes = stage.world.nodes
+    for shard in (SYSTEM_SHARD, PARENT):
+        await stage.elect(shard, N3)
+        await stage.demote_followers(shard, spared=N2)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.housekeep()  # N1 has received these entries
+    stage.partition(N1)
+    with patch.object(SplitExecutor, "_report_done"):
+        splitting = stage.world.loop.begin(stage.begin_split(PARENT, MIDDLE))
+        await stage.leader(CHILD)
+        splitting.cancel()
+        for name in (N2, N3):
+            nodes[name].core.changes.has_files = lambda *_: False  # keeps N4 a learner
+        adding = stage.world.loop.begin(stage.add_voter(CHILD, N4))
+        await until(lambda: CHILD in nodes[N4].core.replicas and nodes[N4].core.replicas[CHILD].applied > 0)
+        adding.cancel()
+        stage.destroy(N3)
+
+    def corrupt(core: NodeCore, now_ms: float) -> None:
+        for replica in core.replicas.values():  # an intact shard 0 would repeat the split
+            replica.found_unreadable("asked for by the simulation", core._turn)
+
+    nodes[N4].ask(corrupt)
+    for name in (N1, N4):
+        for shard in (SYSTEM_SHARD, PARENT, CHILD):
+            stage.ignore_invitations(name, shard)
+    await stage.try_recovery(N3)
+    await until(lambda: CHILD in nodes[N4].core.recovery.reserved)
+    await stage.housekeep()  # the reserve is durable
+    stage.destroy(N2)
+    stage.restart(N1, N4)
+    await stage.try_recovery(N2, N3)
+    await stage.write(times=30)
+    await stage.add_voter(PARENT, N4)
+    await stage.elect(PARENT, N4)
 
 
 async def _archive_documents(stage: Stage) -> None:

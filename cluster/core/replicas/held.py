@@ -16,6 +16,7 @@ from cluster.core.node_metadata import Aside, Held, HeldShards
 from cluster.core.outbox import Outbox
 from cluster.core.snapshot.transfers import Transfers
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
+from cluster.placement.recovery_sources import skips_terms
 from cluster.raft.messages import Configuration
 from cluster.shard.persistence.snapshot import erase_stored
 from cluster.shard.persistence.split_data import forget_staged
@@ -108,13 +109,15 @@ class HeldReplicas:
         """
         return any(start < shard.start < end for start, end in self._intervals_beside(shard.shard))
 
-    def without_split_off(self, shard: Shard) -> Shard:
+    def without_split_off(self, shard: Shard, term: Term) -> Shard:
         """Narrow a peer's description of a shard by the ranges that have been split off to shards on this node.
 
         A replica that starts with this range treats those splits as done, and does not create the children again.
+
+        term: the peer's term. A reserve does not count if the shard has been recovered since, which may have undone the split.
         """
         starts = [start for start, _ in self._intervals_beside(shard.shard)]
-        starts += [each.start for each in self.reserved]
+        starts += [each.start for each in self.reserved if not skips_terms(self.records[each.shard].term, term)]
         inside = [start for start in starts if shard.start < start < shard.end]
         return replace(shard, end=min(inside, default=shard.end))
 

@@ -192,7 +192,7 @@ class ReplicaLifecycle:
         if self._held.erased_at.get(shard) == self._outbox.written:
             return
         self._held.erased_at.pop(shard, None)
-        owned = self._held.without_split_off(item.shard)
+        owned = self._held.without_split_off(item.shard, item.term)
         if record is None:
             forget_staged(shard, self._turn.batch)
             record = Held(owned, item.replica, item.replica, NO_MEMBERS, item.term)

@@ -25,6 +25,7 @@ RARER = (
     "only_voter_given_up",
     "base_cut_to_old_range",
     "empty_child_kept",
+    "parent_narrowed_by_reserve",
     "records_of_source_unread",
     "gap_of_earlier_archive_ignored",
     "files_of_late_log_trusted",
