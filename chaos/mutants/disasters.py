@@ -332,6 +332,12 @@ def parent_narrowed_by_reserve(patch: Patch) -> None:
     patch.set(held, "skips_terms", lambda earlier, later: False)
 
 
+@mutant("a copy with an unreadable log is ranked by its length", _in("later-line-hidden"), checker="losses")
+def unreadable_log_ranked(patch: Patch) -> None:
+    convert = recovery_messages._replica
+    patch.set(recovery_messages, "_replica", lambda each: dataclasses.replace(convert(each), log_unreadable=False))
+
+
 @mutant("corruption hides the timeline of a copy", _in("reserve-of-unknown-line"), checker="losses")
 def line_of_corrupt_copy_unknown(patch: Patch) -> None:
     patch.set(SurvivingReplica, "may_hide_line", False)

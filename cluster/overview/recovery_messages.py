@@ -97,6 +97,7 @@ def _replica(each: Any) -> SurvivingReplica:
         each.stopped,
         _history_gap(each),
         each.reserve,
+        each.log_unreadable,
     )
 
 

@@ -120,6 +120,7 @@ class SurvivingReplica:
     hash range from it.
     history_gap: the part of its documents' histories that it is still missing.
     reserve: whether a recovery has removed it from its shard.
+    log_unreadable: whether it cannot be salvaged, and the unreadable part of its log may begin any later timeline.
     """
 
     shard: ShardId
@@ -148,6 +149,7 @@ class SurvivingReplica:
     stopped: bool = False
     history_gap: HistoryGap = NO_GAP
     reserve: bool = False
+    log_unreadable: bool = False
 
     @property
     def lacks_history(self) -> bool:
@@ -200,6 +202,8 @@ class StoredCopy:
         if not replica.extent.index:
             return False
         if replica.may_hide_line:
+            if replica.log_unreadable:
+                return True
             replica = replace(replica, line=max(replica.line, line))
         if replica.shard == source.shard or self.start == source.log_start:
             return replica.has_more_than(source.extent)

@@ -42,11 +42,13 @@ class Unsalvageable:
 
     why: the reason.
     line, saved: the latest timeline and the latest entry that the replica's log or checkpoints still show.
+    log_unreadable: whether a part of the log that could begin a later timeline is unreadable or missing.
     """
 
     why: str
     line: int
     saved: LogIndex
+    log_unreadable: bool
 
 
 class Salvage:
@@ -129,7 +131,8 @@ class Salvage:
 
     def as_corrupt(self, why: str) -> Unsalvageable:
         """Return the description of this replica once one of its checkpoints has turned out to be unreadable."""
-        return Unsalvageable(why, self.configuration.lineage.line, max(self.saved, self.last_index))
+        line, saved = self.configuration.lineage.line, max(self.saved, self.last_index)
+        return Unsalvageable(why, line, saved, log_unreadable=bool(self.damaged_through))
 
     def unapplied(self, last: LogIndex) -> tuple[Term, list[Run]]:
         """Return the term of entry `applied`, and each later entry up to `last` as a run of its own.
@@ -209,16 +212,19 @@ def read_salvage(engine: Engine, shard: ShardId, first: Configuration) -> Salvag
 def _remains(engine: Engine, shard: ShardId, first: Configuration, why: str) -> Unsalvageable:
     """Describe an unsalvageable replica from whichever parts of its storage are still readable."""
     line, saved = first.lineage.line, LogIndex(0)
+    intact_through = LogIndex(0)
     with suppress(StorageDamaged):
         saved = last_stored_entry(engine, shard)
         log, _ = ShardLog.open_damaged(engine, shard)
         line, saved = max(line, _line_of(log)), log.last_index
+        if all(payload is not None for _, payload in log.checked_entries()):
+            intact_through = log.last_index
     with suppress(StorageDamaged):
         records = RecordStore(engine, shard)
         saved = max(saved, records.written_through())
         saved_line, newest = _newest_in(records)
         line, saved = max(line, saved_line), max(saved, newest)
-    return Unsalvageable(why, line, saved)
+    return Unsalvageable(why, line, saved, log_unreadable=intact_through < saved)
 
 
 def _line_of(log: ShardLog) -> int:

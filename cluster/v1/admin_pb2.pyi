@@ -5789,6 +5789,7 @@ class SurvivingReplica(_message.Message):
     HISTORY_GAP_AFTER_FIELD_NUMBER: _builtins.int
     HISTORY_GAP_LAST_FIELD_NUMBER: _builtins.int
     RESERVE_FIELD_NUMBER: _builtins.int
+    LOG_UNREADABLE_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard ID."""
     term: _builtins.int
@@ -5841,6 +5842,8 @@ class SurvivingReplica(_message.Message):
     """The last entry with missing history, or 0."""
     reserve: _builtins.bool
     """Whether a recovery has removed the replica."""
+    log_unreadable: _builtins.bool
+    """Whether the replica is unusable, and its corrupt log may hide a later timeline."""
     @_builtins.property
     def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The voters in the latest configuration in the replica's log."""
@@ -5889,10 +5892,11 @@ class SurvivingReplica(_message.Message):
         history_gap_after: _builtins.int = ...,
         history_gap_last: _builtins.int = ...,
         reserve: _builtins.bool = ...,
+        log_unreadable: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "damaged_through", b"damaged_through", "detached", b"detached", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "history_gap_after", b"history_gap_after", "history_gap_last", b"history_gap_last", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "loaded", b"loaded", "needs_restart", b"needs_restart", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "reserve", b"reserve", "saved_index", b"saved_index", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "stopped", b"stopped", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "damaged_through", b"damaged_through", "detached", b"detached", "electing", b"electing", "end", b"end", "halted_at", b"halted_at", "highest_replica_id", b"highest_replica_id", "history_gap_after", b"history_gap_after", "history_gap_last", b"history_gap_last", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "loaded", b"loaded", "log_unreadable", b"log_unreadable", "needs_restart", b"needs_restart", "outgoing", b"outgoing", "outvoted", b"outvoted", "recovered", b"recovered", "reserve", b"reserve", "saved_index", b"saved_index", "shard_id", b"shard_id", "silent", b"silent", "splits", b"splits", "stopped", b"stopped", "term", b"term", "unwell", b"unwell", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -300,15 +300,46 @@ async def _damage_newer_reserve(stage: Stage, *, hides_line: bool) -> None:
     await until(lambda: all(FIRST in world.nodes[name].core.recovery.reserved for name in (N1, N4)))
     await stage.housekeep()  # the reserves are durable
     stage.destroy(N5)
+    _corrupt_copy(stage, prefix, hides_line=hides_line)
+    stage.restart(N1, N4)
+    await until(lambda: node.up and world.nodes[N4].up)
+    await _expect_forfeit(stage, FIRST, (N2, N3, N5), "the newest commands")
+
+
+async def later_line_hidden(stage: Stage) -> None:
+    """Corruption hides the timeline of a recovered shard's only copy. The archive has a longer log of the previous timeline."""
+    node = stage.world.nodes[N1]
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    await stage.complete_archive()
+    stage.partition(N1)
+    await stage.write([KEYS[0]], times=60)
+    await stage.ship()
+    stage.stall_uploads(N1)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.write()
+    await stage.housekeep()
+    prefix = keys.records_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
+    node.kill(1.0)
+    _corrupt_copy(stage, prefix, hides_line=True)
+    node.restart()
+    await stage.leader(SYSTEM_SHARD)
+    await _expect_forfeit(stage, FIRST, (N2, N3), "the newest commands", archive=True)
+    stage.use_archive()
+    await stage.try_recovery(N2, N3)
+    stage.resume_uploads(N1)
+
+
+def _corrupt_copy(stage: Stage, prefix: bytes, *, hides_line: bool) -> None:
+    """Corrupt a checkpoint with this key prefix on N1, and optionally the metadata of the first shard's log."""
+    world, node = stage.world, stage.world.nodes[N1]
     record = keys.record(prefix, DocumentId(SPACE, KEYS[0]))
     node.disk.flip_bit(Family.RECORDS, world.streams.named("disasters/damage"), [record])
     if hides_line:
         first, last, snapshot = keys.term_start(FIRST, 0), keys.term_start(FIRST, keys.INDEX_MAX), keys.SHARD_SNAPSHOT
         needed = [key for key in node.disk.keys(Family.META) if first <= key <= last or key == keys.shard_meta(FIRST, snapshot)]
         node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), needed)
-    stage.restart(N1, N4)
-    await until(lambda: node.up and world.nodes[N4].up)
-    await _expect_forfeit(stage, FIRST, (N2, N3, N5), "the newest commands")
 
 
 async def cession_beside_wider_reserve(stage: Stage) -> None:
@@ -408,9 +439,9 @@ async def _lose_source_beside(stage: Stage, *, diverged: bool) -> None:
         raise Violation("losses", f"the copy of shard {FIRST} on {N1} was erased or trusted, although one document is wrong")
 
 
-async def _expect_forfeit(stage: Stage, shard: ShardId, lost: tuple[NodeId, ...], what: str) -> None:
+async def _expect_forfeit(stage: Stage, shard: ShardId, lost: tuple[NodeId, ...], what: str, *, archive: bool = False) -> None:
     """Fail unless the recovery of a shard needs `--give-up` for a copy on N1."""
-    plan = await stage.dry_run(*lost, only=frozenset())
+    plan = await stage.dry_run(*lost, only=frozenset(), archive=archive)
     if not any(each.shard == shard and N1 in each.forfeited for each in plan.shards):
         raise Violation("losses", f"the plan does not say that {N1} erases {what} of shard {shard}")
 

@@ -259,7 +259,7 @@ def _salvaged(record: Held, salvage: Salvage | Unsalvageable) -> SurvivingReplic
             found = dataclasses.replace(found, unwell=f"it has halted at entry {record.halted_at}", halted_at=record.halted_at)
     else:
         found = _configured(shard.shard, Configuration(()), record.term, Term(0), LogIndex(0))
-        found = dataclasses.replace(found, unwell=salvage.why, line=salvage.line)
+        found = dataclasses.replace(found, unwell=salvage.why, line=salvage.line, log_unreadable=salvage.log_unreadable)
     return dataclasses.replace(found, end=shard.end, saved=salvage.saved, detached=True, stopped=True, reserve=record.reserve)
 
 

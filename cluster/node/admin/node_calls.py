@@ -87,6 +87,7 @@ ADDED: Final = {
         "replicas.history_gap_after": 3,
         "replicas.history_gap_last": 3,
         "replicas.reserve": 3,
+        "replicas.log_unreadable": 3,
         "other_copies": 3,
         "codes": 3,
     },

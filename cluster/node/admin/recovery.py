@@ -335,6 +335,7 @@ def _replica_row(replica: SurvivingReplica) -> Row:
         "stopped": replica.stopped,
         **_gap_row(replica.history_gap),
         "reserve": replica.reserve,
+        "log_unreadable": replica.log_unreadable,
     }
 
 

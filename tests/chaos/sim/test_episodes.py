@@ -26,6 +26,7 @@ RARER = (
     "base_cut_to_old_range",
     "empty_child_kept",
     "parent_narrowed_by_reserve",
+    "unreadable_log_ranked",
     "records_of_source_unread",
     "gap_of_earlier_archive_ignored",
     "files_of_late_log_trusted",
