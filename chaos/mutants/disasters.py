@@ -338,6 +338,11 @@ def unreadable_log_ranked(patch: Patch) -> None:
     patch.set(recovery_messages, "_replica", lambda each: dataclasses.replace(convert(each), log_unreadable=False))
 
 
+@mutant("a reserve of the child blocks a repeated split", _in("split-over-corrupt-reserve"), checker="repairs")
+def reserve_blocks_split(patch: Patch) -> None:
+    patch.set(ReplicaLifecycle, "vacate", lambda lifecycle, shard: None)
+
+
 @mutant("corruption hides the timeline of a copy", _in("reserve-of-unknown-line"), checker="losses")
 def line_of_corrupt_copy_unknown(patch: Patch) -> None:
     patch.set(SurvivingReplica, "may_hide_line", False)

@@ -242,7 +242,12 @@ class NodeCore:
         )
         self.archived_replicas = ArchivedReplicas(context, self._held, self._lifecycle, self.recovery, survivors)
         self._splits = SplitExecutor(
-            context, self._held, self.routes.locate, self.placement.map_sync.report_split, self.divergences
+            context,
+            self._held,
+            self.routes.locate,
+            self.placement.map_sync.report_split,
+            self.divergences,
+            self._lifecycle.vacate,
         )
 
         self.archiver = (

@@ -368,6 +368,31 @@ async def cession_beside_wider_reserve(stage: Stage) -> None:
     await stage.housekeep()
 
 
+async def split_over_corrupt_reserve(stage: Stage) -> None:
+    """N1 repeats a split from its reserve of the parent, while it also has a corrupt reserve of the child."""
+    node = stage.world.nodes[N1]
+    await stage.elect(SYSTEM_SHARD, N2)
+    child = await _miss_split(stage)
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST, spared=N2)
+    stage.destroy(N3)
+    for name in (N1, N4):
+        stage.ignore_invitations(name, FIRST)
+    await stage.try_recovery(N3)
+    for name in (N1, N4):
+        await stage.add_voter(child, name)
+    await stage.elect(child, N4)
+    await stage.demote_followers(child)
+    stage.destroy(N4)
+    node.ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
+    stage.ignore_invitations(N1, child)
+    await stage.try_recovery(N3, N4)
+    await until(lambda: child in node.core.recovery.reserved)
+    await stage.housekeep()  # the reserve is durable
+    stage.destroy(N2)
+    stage.restart(N1)
+
+
 async def _lose_child_before_cession(stage: Stage) -> int:
     """Recover a parent that has halted on N1 before a split, then destroy its child. Return the halting command's number."""
     await stage.elect(FIRST, N3)

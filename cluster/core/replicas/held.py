@@ -159,6 +159,10 @@ class HeldReplicas:
         """Return whether the storage engine has the last changes of a replica in `reopening`."""
         return self._outbox.written > self.reopening[shard]
 
+    def is_erased(self, shard: ShardId) -> bool:
+        """Return whether the storage engine has the erasure of a replica in `erased_at`."""
+        return self._outbox.written > self.erased_at[shard]
+
     def take_reopening(self) -> list[ShardId]:
         """Remove and return the stopped replicas that the caller must reopen now."""
         due = [shard for shard in self.reopening if self.is_written(shard) and shard not in self.suspended]

@@ -169,6 +169,13 @@ class ReplicaLifecycle:
             self._aside.set_aside(shard)
         return True
 
+    def vacate(self, shard: ShardId) -> None:
+        """Start to set aside a reserve whose place a split needs. Of two reserves, the better one is kept."""
+        if self._survivors.prefers_aside(shard):
+            self._held.erase_reserve(shard)
+        elif not self._reserves.is_aside_needed(shard, self._held.records[shard].shard.end):
+            self._aside.set_aside(shard)
+
     def create(self, item: InviteItem, now_ms: float) -> None:
         """Create an empty replica without the checks of `on_invite`.
 

@@ -46,6 +46,7 @@ class SplitExecutor:
 
     locate: starts a search for a shard's leader.
     report: reports a finished split to the system shard. Called on the node that leads the child.
+    vacate: starts to move a reserve out of its shard's keys.
     """
 
     def __init__(
@@ -55,6 +56,7 @@ class SplitExecutor:
         locate: Callable[[ShardId], NodeId | None],
         report: Callable[[Split, ShardReplica, float], None],
         divergences: DivergenceDetector,
+        vacate: Callable[[ShardId], None],
     ) -> None:
         self._node = context.node
         self._replicas = context.replicas
@@ -67,6 +69,7 @@ class SplitExecutor:
         self._held = held
         self._locate = locate
         self._report = report
+        self._vacate = vacate
         self._divergences = divergences
         self._plans: tuple[Split, ...] = ()
         self._forgotten: list[Split] = []
@@ -205,8 +208,20 @@ class SplitExecutor:
         with self._work_for(replica):
             if record is not None and record.replica:
                 self._yield_to_loaded(replica, staging, now_ms)
-            else:
+            elif not self._makes_room(replica, staging.split):
                 self._copy_slice(replica, staging, now_ms)
+
+    def _makes_room(self, replica: ShardReplica, split: Split) -> bool:
+        """Clear the child's keys of an earlier replica before a split is repeated. Returns whether copying must wait."""
+        held = self._held
+        if split.child in held.reserves:
+            self._vacate(split.child)
+        elif split.child not in held.erased_at:
+            return False
+        elif held.is_erased(split.child):
+            del held.erased_at[split.child]
+            replica.split_staging = replica.stored.prepare(split)  # the previous one has read the old keys
+        return True
 
     def _yield_to_loaded(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
         """Handle a child that a recovery has created here, which the copies would overwrite. It is kept if its base is

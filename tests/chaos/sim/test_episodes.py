@@ -27,6 +27,7 @@ RARER = (
     "empty_child_kept",
     "parent_narrowed_by_reserve",
     "unreadable_log_ranked",
+    "reserve_blocks_split",
     "records_of_source_unread",
     "gap_of_earlier_archive_ignored",
     "files_of_late_log_trusted",
