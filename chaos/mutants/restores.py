@@ -105,9 +105,9 @@ def gap_hidden_by_stale_range(patch: Patch) -> None:
     patch.set(restore, "refuse_gaps", lambda *arguments: None)
 
 
-@mutant("a restore reports only the logged commands of an orphan", _in("commands-before-orphan"), checker="losses")
-def base_of_orphan_unreported(patch: Patch) -> None:
-    patch.set(consistency, "_with_base", lambda archive, row, base, layout: row)
+@mutant("a plan's audit ignores bases", _in("base-after-unarchived-split"), checker="losses")
+def bases_not_audited(patch: Patch) -> None:
+    patch.set(omissions._Audit, "only_in", lambda audit, base: ())
 
 
 @mutant("a target time hides a base that is ahead of the log", _in("time-after-unlogged-base"), checker="losses")

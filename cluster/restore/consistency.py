@@ -24,7 +24,7 @@ from cluster.restore.cut import Cut, Log, newest_cut
 from cluster.restore.erased import last_history_erasure
 from cluster.restore.layout import Layout
 from cluster.restore.orphans import Forks, orphans_of, recorded_forks
-from cluster.restore.restore_source import Base, LogSegment, RestoreSource, Trail, entries_after, trail_of
+from cluster.restore.restore_source import LogSegment, RestoreSource, Trail, entries_after, trail_of
 from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN, causes_in
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -60,11 +60,13 @@ class LeftOut(NamedTuple):
 class Ending(NamedTuple):
     """The point in the shards' logs at which a restore stops.
 
+    latest: the layout of a restore with `--latest`.
     left_out: the archived entries after that point.
     unverified: the reasons why the result may be inconsistent; empty if it is consistent.
     """
 
     layout: Layout
+    latest: Layout
     left_out: list[LeftOut]
     unverified: list[str]
 
@@ -73,7 +75,7 @@ def end_at_latest(archive: Archive, catalog: Catalog, arrange: Arrange, metadata
     """End every shard at its newest archived state. Raises ArchiveDamaged."""
     layout = arrange(())
     reasons = ["each shard is restored to its own latest state"] if len(layout.shards) > 1 else []
-    return Ending(layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_torn(layout)])
+    return Ending(layout, layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_torn(layout)])
 
 
 def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> Ending:
@@ -85,10 +87,12 @@ def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: C
     except ArchiveDamaged as error:
         catalog.cuts = cuts
         layout = arrange(())
-        return Ending(layout, unusable, [f"the newest consistent cut cannot be restored: {error.message}", *_torn(layout)])
-    rows = [_left_out(archive, shard, latest.pasts[shard], trail, layout) for shard, trail in sorted(trails.items())]
-    left_out = [row for row in rows if row.entries or row.more_in_base]
-    return Ending(layout, left_out + unusable, [*reasons, *_torn(layout), *_unknown_causes(catalog, layout, left_out)])
+        reason = f"the newest consistent cut cannot be restored: {error.message}"
+        return Ending(layout, latest, unusable, [reason, *_torn(layout)])
+    ends = {each.shard: layout.pasts[each.shard].last for each in layout.shards}
+    rows = [_left_out(archive, shard, latest.pasts[shard], trail, ends.get(shard)) for shard, trail in sorted(trails.items())]
+    left_out = [row for row in rows if row.entries]
+    return Ending(layout, latest, left_out + unusable, [*reasons, *_torn(layout), *_unknown_causes(catalog, layout, left_out)])
 
 
 def newest_restored_ms(archive: Archive, past: RestoreSource) -> int:
@@ -183,34 +187,22 @@ def _causes_of(archive: Archive, segment: LogSegment) -> Iterator[tuple[LogIndex
 # -- the report --------------------------------------------------------------------------------------------------------------
 
 
-def _left_out(archive: Archive, shard: ShardId, latest: RestoreSource, trail: Trail, layout: Layout) -> LeftOut:
+def _left_out(archive: Archive, shard: ShardId, latest: RestoreSource, trail: Trail, end: int | None) -> LeftOut:
     """Summarize the entries of a shard that the cut omits. Entries from before a split are attributed to the parent.
 
-    layout: the layout at the cut, which lacks the shard if its split is undone.
+    end: the shard's last restored index, or None if its split is undone.
     """
     inherited = max([each.last for each in trail.entries if each.shard != shard], default=0)
-    is_restored = shard in layout.sources
-    if is_restored:
-        end = max(inherited, layout.pasts[shard].last)
+    if end is not None:
+        end = max(inherited, end)
     else:
         end = inherited or (trail.entries[0].first - 1 if trail.entries else latest.point - 1)
     commands, since_ms = _count_commands(archive, entries_after(trail.entries, end))
-    row, is_orphan = LeftOut(shard, max(latest.last - end, 0), commands, since_ms), not (is_restored or inherited)
-    if latest.base is not None and (is_orphan or latest.base.end.through > max(end, trail.last)):
-        return _with_base(archive, row, latest.base, layout)
-    return row
-
-
-def _with_base(archive: Archive, row: LeftOut, base: Base, layout: Layout) -> LeftOut:
-    """Add an omitted base with unlogged entries to a summary. They may directly follow the restored state of its range."""
-    kept = next(layout.pasts[each.shard] for each in layout.shards if each.start <= base.end.start < each.end)
-    is_prefix = kept.last <= base.end.through and base.end.lineage.includes(kept.lineage.line, kept.last)
-    since_ms = newest_restored_ms(archive, kept) if is_prefix else 0
-    return row._replace(since_ms=min(since_ms, row.since_ms or since_ms), more_in_base=True)
+    return LeftOut(shard, max(latest.last - end, 0), commands, since_ms)
 
 
 def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: ClusterMetadata) -> Iterator[LeftOut]:
-    """Summarize the commands and bases of shards that cannot be restored because their split is not archived.
+    """Summarize the logged commands of shards that cannot be restored because their split is not archived.
 
     A shard that is absent from the map after a later recovery is skipped, because that recovery abandoned it.
     """
@@ -225,13 +217,8 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: Clus
             own = entries_after([each for chain in line.chains() for each in chain], line.lineage.fork)
             entries = [each._replace(last=min(each.last, cut)) for each in own if each.first <= min(each.last, cut)]
             commands, since_ms = _count_commands(archive, entries)
-            row = LeftOut(shard, sum([each.last - each.first + 1 for each in entries]), commands, since_ms, in_latest=False)
-            bases = [base for each in catalog.lines.of(shard).values() for base in each.bases]
-            if base := max([each for each in bases if each.end.now_ms <= catalog.at_ms], default=None):
-                row = row if commands else row._replace(entries=base.end.through - base.name.point + 1)
-                yield _with_base(archive, row, base, latest)
-            elif commands:
-                yield row
+            if commands:
+                yield LeftOut(shard, sum([each.last - each.first + 1 for each in entries]), commands, since_ms, in_latest=False)
 
 
 def _count_commands(archive: Archive, entries: Iterable[LogSegment]) -> tuple[int, int]:

@@ -1,30 +1,52 @@
-"""Audits a finished restore plan against the archived log, so that a wrong choice of sources cannot omit commands silently.
+"""Audits a finished restore plan against the archive, so that a wrong choice of sources cannot omit commands silently.
 
-The audit does not know how the plan was made. It looks up the restored shard of each command's document.
+The audit does not know how the plan was made. It looks up the restored shard of each command's document, and the restored
+shards of each base's hash range.
 
-Invariant: each command up to the target time in the log objects that were read is restored, reported as omitted, or known to
-have been abandoned by a recovery.
+Invariant: each command up to the target time in the log objects that were read, and each complete base up to that time, is
+restored, reported as omitted, or known to have been abandoned by a recovery.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive, Catalog
-from cluster.restore.consistency import Ending, LeftOut, commands_of
+from cluster.restore.consistency import Ending, LeftOut, commands_of, newest_restored_ms
 from cluster.restore.layout import Layout
-from cluster.restore.restore_source import LogSegment, RestoreSource, entries_after
+from cluster.restore.restore_source import Base, LogSegment, RestoreSource, entries_after, last_unlogged
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import decode_entry
 from cluster.shardmap.hashing import key_hash
 
 
-def unreported(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> Iterator[LeftOut]:
-    """Summarize, by shard, the commands that a plan omits beyond those that it reports. Raises ArchiveDamaged."""
-    audit = _Audit(archive, catalog, ending.layout, metadata)
+def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> list[LeftOut]:
+    """Return the omissions that a plan reports, together with those that the audit finds. Raises ArchiveDamaged."""
+    audit, latest = [_Audit(archive, catalog, layout, metadata) for layout in (ending.layout, ending.latest)]
+    rows = [*ending.left_out, *_unreported_commands(audit, catalog, ending)]
+    for base in sorted([base for line in catalog.lines.values() for base in line.bases]):
+        if found := list(audit.only_in(base)):
+            in_latest = not any(latest.only_in(base))
+            for row in found:
+                _merge(rows, row._replace(in_latest=in_latest))
+    return rows
+
+
+def _merge(rows: list[LeftOut], based: LeftOut) -> None:
+    """Add the summary of a base to its shard's row, which may count the same entries."""
+    for place, row in enumerate(rows):
+        if (row.shard, row.in_latest) == (based.shard, based.in_latest):
+            since_ms = min(row.since_ms, based.since_ms) if row.commands or row.more_in_base else based.since_ms
+            rows[place] = based._replace(entries=max(row.entries, based.entries), commands=row.commands, since_ms=since_ms)
+            return
+    rows.append(based)
+
+
+def _unreported_commands(audit: _Audit, catalog: Catalog, ending: Ending) -> Iterator[LeftOut]:
+    """Summarize, by shard, the logged commands that a plan omits beyond those that it reports."""
     for shard in sorted({shard for shard, _ in catalog.lines} - {SYSTEM_SHARD, *catalog.before_gaps}):
         if omitted := sorted(audit.omitted(shard)):
             reported = [row for row in ending.left_out if row.shard == shard]
@@ -34,7 +56,7 @@ def unreported(archive: Archive, catalog: Catalog, ending: Ending, metadata: Clu
 
 
 class _Audit:
-    """A comparison of the archived commands with the sources of the restored shards."""
+    """A comparison of the archived commands and bases with the sources of the restored shards."""
 
     def __init__(self, archive: Archive, catalog: Catalog, layout: Layout, metadata: ClusterMetadata) -> None:
         self._archive = archive
@@ -42,9 +64,35 @@ class _Audit:
         self._starts = [each.start for each in layout.shards]
         self._sources = [(layout.sources[each.shard].shard, layout.pasts[each.shard]) for each in layout.shards]
         self._pasts = dict(self._sources)
+        self._system = layout.pasts[SYSTEM_SHARD]
         self._has_overlaps = any(layout.sources[each.shard].end > each.end for each in layout.shards)
         self._mapped = set() if metadata.shard_map is None else {each.shard for each in metadata.shard_map.shards}
         self._recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
+        self._recorded_forks = {row.last_index + 1 for each in metadata.recoveries for row in each.shards}
+
+    def only_in(self, base: Base) -> Iterator[LeftOut]:
+        """Yield a summary for each restored shard that lacks unlogged entries of a base. `omitted` covers logged ones."""
+        (name, end), catalog = base, self._catalog
+        if end.now_ms > catalog.at_ms:
+            return
+        for source, past in self._sources_of(base):
+            shared = _last_shared(past, end.lineage)
+            if source < name.shard:  # an ancestor's entry at the same index is a different one
+                shared = min(shared, name.point - 1)
+            if end.through <= shared or self._is_abandoned(name.shard, name.line, end.now_ms, source, past):
+                continue
+            unlogged = last_unlogged(catalog.lines, catalog.divisions, base)
+            while unlogged in end.lineage.forks:  # the entry of a recovery has no commands
+                unlogged -= 1
+            if unlogged > shared:
+                since_ms = newest_restored_ms(self._archive, past) if shared == past.last else 0
+                yield LeftOut(name.shard, end.through - shared, 0, since_ms, more_in_base=True)
+
+    def _sources_of(self, base: Base) -> list[tuple[ShardId, RestoreSource]]:
+        """Return the sources from which the documents of a base are restored."""
+        if base.name.shard == SYSTEM_SHARD:
+            return [(SYSTEM_SHARD, self._system)]
+        return self._sources[bisect_right(self._starts, base.end.start) - 1 : bisect_left(self._starts, base.end.end)]
 
     def omitted(self, shard: ShardId) -> Iterator[tuple[int, int]]:
         """Yield the time of each entry of a shard that has omitted commands, and their number."""
@@ -85,9 +133,25 @@ class _Audit:
         lineage = self._catalog.lines[segment.shard, segment.line].lineage
         if index < lineage.fork and _includes(past, lineage.until(index).line, index):
             return True  # a child that was loaded from its parent's log ships those entries again
-        if past.lineage.line <= segment.line or (is_from_ancestor and segment.shard in self._mapped):
+        return self._is_abandoned(segment.shard, segment.line, time_ms, source, past)
+
+    def _is_abandoned(self, shard: ShardId, line: int, time_ms: int, source: ShardId, past: RestoreSource) -> bool:
+        """Whether a recovery before the target time replaced a shard's state at `time_ms` with the history of `past`."""
+        if past.lineage.line <= line or (source < shard and shard in self._mapped):
             return False
-        return time_ms <= self._recovered_ms or (source == segment.shard and past.lineage.line * 1000 <= self._catalog.at_ms)
+        fork, number = min([(fork, number) for fork, number in _branches(past.lineage) if number > line])
+        if (number + 1) * 1000 <= self._catalog.at_ms:
+            return source == shard or time_ms <= self._recovered_ms
+        return fork in self._recorded_forks and time_ms <= self._recovered_ms
+
+
+def _branches(lineage: Lineage) -> set[tuple[LogIndex, int]]:
+    return set(zip(lineage.forks, lineage.numbers, strict=True))
+
+
+def _last_shared(past: RestoreSource, lineage: Lineage) -> int:
+    """Return the last index of a restore source before it diverges from a lineage."""
+    return min([past.last, *[fork - 1 for fork, _ in _branches(past.lineage) ^ _branches(lineage)]])
 
 
 def _includes(past: RestoreSource | None, line: int, index: LogIndex) -> bool:

@@ -40,7 +40,7 @@ from cluster.restore.fallback import exclude_damaged, fall_back
 from cluster.restore.gaps import end_before_lone_bases, end_ranges_before_gaps, end_system_before_gap, refuse_gaps
 from cluster.restore.layout import arrange, superseded_shards
 from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_metadata
-from cluster.restore.omissions import unreported
+from cluster.restore.omissions import audited
 from cluster.restore.orphans import recorded_forks
 from cluster.restore.restore_source import LogSegment, RestoreSource, entries_after, older_pasts, past_of
 from cluster.restore.stubs import Stub
@@ -226,7 +226,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     catalog.mapped = sorted([each.shard for each in shard_map.shards])
     erased, files = erased_later(archive, catalog.lines, restored), any(True for _ in archive.names(FILES))
     newest_ms = catalog.newest_ms
-    left_out = [*ending.left_out, *unreported(archive, catalog, ending, system.metadata)]
+    left_out = audited(archive, catalog, ending, system.metadata)
     if left_out or catalog.before_gaps:
         newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
     hidden = hidden_from_restore(catalog, pasts)

@@ -327,6 +327,15 @@ def older_pasts(lines: LogLineages, divisions: Divisions, past: RestoreSource) -
         yield past._replace(base=None, entries=entries_after(entries, 0))
 
 
+def last_unlogged(lines: LogLineages, divisions: Divisions, base: Base) -> int:
+    """Return the index of the last entry that a base contains and that is missing from the archived log, or 0."""
+    index: int = base.end.through
+    with suppress(ArchiveDamaged):
+        for chain, _ in _walk_back(lines, divisions, base.name.shard, base.end.lineage, base.end.through, math.inf, None):
+            index = chain[0].first - 1 if chain else index
+    return index
+
+
 def entries_after(entries: Iterable[LogSegment], index: int) -> list[LogSegment]:
     """Return the segments trimmed to the entries after `index`."""
     return [each._replace(first=max(each.first, LogIndex(index + 1))) for each in entries if each.last > index]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -10,11 +11,12 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.archive.names import BASES
+from cluster.archive.names import BASES, LOGS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import plan_restore
+from cluster.restore.restore_source import Base
 from cluster.shardmap.hashing import key_hash
 
 if TYPE_CHECKING:
@@ -157,6 +159,52 @@ async def commands_before_orphan(stage: Stage) -> None:
     if child not in plan.catalog.mapped and not any(row.since_ms <= written_ms for row in plan.left_out):
         raise Violation("losses", f"a restore omits older commands of shard {child} than it reports: {plan.left_out}")
     stage.resume_uploads(N2)
+
+
+async def base_after_unarchived_split(stage: Stage) -> None:
+    """A parent's base follows a split of which the archive has nothing else. No restore can use that base."""
+    await elect_and_archive(stage, system=N3)
+    stage.stall_uploads(N1, N2, N3)
+    await stage.elect(await stage.split(PARENT, MIDDLE), N3)
+    _check_reported(stage, await _unlogged_base(stage))
+    stage.resume_uploads(N1, N2, N3)
+
+
+async def time_after_abandoned_base(stage: Stage) -> None:
+    """A restore targets a time before a recovery. Only a base has the commands that the recovery abandoned."""
+    await elect_and_archive(stage, system=N3)
+    stage.partition(N1)
+    base = await _unlogged_base(stage)
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.write()
+    await stage.ship()
+    _check_reported(stage, base, base.end.now_ms + 1)
+    if left_out := plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster)).left_out:
+        raise Violation("archives", f"a restore of the latest state reports what a recovery abandoned: {left_out}")
+
+
+async def _unlogged_base(stage: Stage) -> Base:
+    """Stall the log of the parent's leader, and write until a base has some of the new commands."""
+    archive = stage.world.stores.archive_of(stage.world.machines.cluster)
+    stage.stall_uploads(N2, prefix=LOGS)
+    last = (await stage.leader(PARENT)).core.replicas[PARENT].settled
+    while (base := max(read_catalog(archive).lines[PARENT, 0].bases)).name.point <= last:
+        await stage.write()
+        await stage.housekeep()
+    return base
+
+
+def _check_reported(stage: Stage, base: Base, at_ms: float = math.inf) -> None:
+    """Raise a Violation if a restore omits a base of the parent without saying so."""
+    for latest in (True, False):
+        plan = plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster), at_ms, latest=latest)
+        past = plan.pasts[PARENT]
+        if past.last < base.end.through or not past.lineage.includes(base.name.line, base.end.through):
+            if not any(row.shard == PARENT and row.more_in_base for row in plan.left_out):
+                raise Violation("losses", f"a restore silently omits {base.name.folder}")
+            if plan.newest_ms > max([each.time_ms for each in plan.pasts.values()]):
+                raise Violation("losses", "a restore claims to reach the time of a base that it omits")
 
 
 async def abandoned_child_in_map(stage: Stage) -> None:

@@ -63,7 +63,7 @@ RARER = (
     "narrow_base_kept",
     "reshipped_entries_not_audited",
     "gap_hidden_by_stale_range",
-    "base_of_orphan_unreported",
+    "bases_not_audited",
     "unlogged_base_cut_off",
     "abandoned_child_recovered",
     "fork_without_cessions",
