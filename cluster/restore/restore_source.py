@@ -195,7 +195,7 @@ class LogLineage:
         """Return the bases that connect to a log that starts at index `begins`.
 
         until: a base must not contain later entries.
-        at_ms: a base must not contain later commands. The remaining log entries may not reveal such commands.
+        at_ms: a base's point must not be later. The remaining log entries may not reveal that it is.
         """
         return [
             each
