@@ -130,6 +130,11 @@ def unrecorded_recovery_undated(patch: Patch) -> None:
     patch.set(restore, "_note_unrecorded_recoveries", lambda *arguments: None)
 
 
+@mutant("a survivor's longer log counts as containing the archived one", _in("time-before-overwrite"), checker="losses")
+def overwritten_entries_omitted(patch: Patch) -> None:
+    patch.set(catalog, "may_overwrite", lambda *arguments: False)
+
+
 @mutant("the parent timeline replaces a survivor's uncommitted entries", _in("reshipped-entries-damaged"), checker="states")
 def uncommitted_entries_replaced(patch: Patch) -> None:
     patch.set(restore_source, "_may_differ", lambda *arguments: False)

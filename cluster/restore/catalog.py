@@ -45,6 +45,7 @@ from cluster.restore.restore_source import (
     entries_after,
     has_happened,
     lineage_at,
+    may_overwrite,
     past_of,
 )
 from cluster.shard.model.causes import causes_in, newest
@@ -323,12 +324,16 @@ class Catalog:
     def note_later_recovery(self, shard: ShardId, last: LogIndex) -> None:
         """Record that a shard was recovered after the target time, from a log that ended at `last`.
 
-        The shard then ends in the previous timeline, if that is longer than the log or has commands after the target time.
+        The shard then ends in the previous timeline, if that is longer than the log, may differ from it, or has commands after
+        the target time.
         """
         lines = {(shard, number): line for number, line in sorted(self.lines.of(shard).items())}
         later = {key: line for key, line in lines.items() if line.lineage.fork > last and not self._has_begun(line.lineage)}
         before = [line for key, line in lines.items() if key not in later]
-        if before and any(each.last > last or each.time_ms > self.at_ms for each in before[-1].segments):
+        if not before or not later:
+            return
+        differs = may_overwrite(later[min(later)], before[-1])
+        if differs or any(each.last > last or each.time_ms > self.at_ms for each in before[-1].segments):
             for key, line in later.items():
                 self.cuts[key] = min(self.cuts.get(key, last), LogIndex(line.lineage.fork - 1))
 

@@ -477,6 +477,16 @@ def _may_differ(line: LogLineage, parent: LogLineage | None, index: LogIndex) ->
     )
 
 
+def may_overwrite(line: LogLineage, earlier: LogLineage) -> bool:
+    """Whether a timeline may have a survivor's uncommitted entries in place of an earlier timeline's committed ones."""
+    logged = max([last for _, last in earlier.terms.values()], default=0)
+    index = LogIndex(min([logged, *[first - 1 for first in earlier.adopted.values()]]))
+    term, own = earlier.term_of(index), line.term_of(index)
+    if term is None or term == own:
+        return False
+    return own is not None or not line.terms or _may_differ(line, earlier, index)
+
+
 def is_inherited(lineage: Lineage, index: LogIndex) -> bool:
     """Whether a timeline inherits an index from its parent. The parent's entries from the fork onward were abandoned."""
     return index < lineage.fork

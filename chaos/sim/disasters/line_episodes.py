@@ -13,6 +13,7 @@ from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.archive.names import BASES, LOGS
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.restore.catalog import read_catalog
+from cluster.restore.restore import plan_restore
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
@@ -189,6 +190,28 @@ async def reshipped_entries_damaged(stage: Stage) -> None:
     if past is not None and any(each.line == 0 and each.first <= index <= each.last for each in past.entries):
         raise Violation("states", "a restore replaces a survivor's uncommitted entries with those of the parent timeline")
     stage.resume_uploads(N1)
+
+
+async def time_before_overwrite(stage: Stage) -> None:
+    """A recovery replaces acknowledged entries with a longer run of uncommitted ones. A restore targets a time before it."""
+    world = stage.world
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N1)
+    await stage.complete_archive()
+    stage.partition(N1)
+    world.nodes[N1].ask(propose_burst)
+    await stage.write(KEYS[:1])
+    await stage.housekeep()
+    archive, at_ms = world.stores.archive_of(world.machines.cluster), world.true_wall_ms
+    before = plan_restore(archive, at_ms).pasts[FIRST]
+    await stage.housekeep()
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.write()
+    await stage.ship()
+    plan = plan_restore(archive, at_ms)
+    if plan.pasts[FIRST].lineage != before.lineage:
+        raise Violation("losses", f"a restore omits commands that a later recovery replaced, and reports {plan.left_out}")
 
 
 async def first_logs_of_boot_deleted(stage: Stage) -> None:

@@ -67,6 +67,7 @@ RARER = (
     "unlogged_base_cut_off",
     "abandoned_child_recovered",
     "fork_without_cessions",
+    "overwritten_entries_omitted",
     "unrecorded_recovery_undated",
     "uncommitted_entries_replaced",
     "missing_logs_unnoticed",
