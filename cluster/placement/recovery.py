@@ -153,7 +153,11 @@ def _plan_system(
         return (), None
     found = sources.best(SYSTEM_SHARD, 0)
     if found is None:
-        raise NothingSurvives("every node with a replica of shard 0 is lost", shards=SYSTEM_SHARD)
+        raise NothingSurvives(
+            "every node with a replica of shard 0 is lost; if --archive does not find the shard either, stop the remaining "
+            "nodes, keep their data directories, and restore an earlier archive: moot backup restore",
+            shards=SYSTEM_SHARD,
+        )
     return (found,), None
 
 

@@ -186,3 +186,16 @@ async def _replace_archive(stage: Stage) -> None:
 def _history(stage: Stage) -> set[str]:
     store = stage.world.stores.store.of(stage.world.machines.cluster.hex())
     return {*store.names(LOGS), *store.names(BASES)}
+
+
+async def restored_node_lost(stage: Stage) -> None:
+    """A restored cluster loses its first node before it has archived anything, and before a second node has a replica."""
+    machines = stage.world.machines
+    await stage.write()
+    await stage.complete_archive()
+    stage.destroy_all()
+    stage.stall_uploads(N4)
+    await stage.let_operator_work(lambda: len(machines.existing) > 1)
+    restored, joined = machines.existing[:2]
+    await until(lambda: joined.up, every_s=0.001)
+    stage.destroy(restored.name)

@@ -124,6 +124,11 @@ class DisasterOperator:
                 raise
             return await self.recover_anyway(names, skip=True)
         except NothingSurvives as error:
+            # A recovery must succeed once this cluster's own archive has been complete.
+            if "moot backup restore" in error.message and self._world.archives.complete_cluster != self._machines.cluster:
+                self._types("moot stop")
+                self._machines.destroy(self._machines.existing)
+                return True
             advice = re.search(r"stop (\S+) and run: moot shards recover --lost ([\w,]+)", error.message)
             if advice is None:
                 raise
