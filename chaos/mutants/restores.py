@@ -110,6 +110,11 @@ def bases_not_audited(patch: Patch) -> None:
     patch.set(omissions._Audit, "only_in", lambda audit, base: ())
 
 
+@mutant("a plan ignores the gap before a later base", _in("time-before-unlogged-base"), checker="losses")
+def gap_at_target_unreported(patch: Patch) -> None:
+    patch.set(restore, "short_of_target", lambda *arguments: {})
+
+
 @mutant("a target time hides a base that is ahead of the log", _in("time-after-unlogged-base"), checker="losses")
 def unlogged_base_cut_off(patch: Patch) -> None:
     patch.set(catalog, "_has_base_beyond_log", lambda *arguments: False)

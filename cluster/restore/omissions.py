@@ -35,6 +35,16 @@ def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: Cluste
     return rows
 
 
+def short_of_target(archive: Archive, catalog: Catalog, latest: Layout, metadata: ClusterMetadata) -> dict[ShardId, int]:
+    """Return the shards whose target time falls between the archived log and a later base, each with the time of its end.
+
+    The base does not show which of its unlogged commands precede the target time. Raises ArchiveDamaged.
+    """
+    audit = _Audit(archive, catalog, latest, metadata)
+    later = [base for line in catalog.lines.values() for base in line.bases if base.end.now_ms > catalog.at_ms]
+    return {shard: newest_restored_ms(archive, past) for base in later for shard, past in audit.short_of(base)}
+
+
 def _merge(rows: list[LeftOut], based: LeftOut) -> None:
     """Add the summary of a base to its shard's row, which may count the same entries."""
     for place, row in enumerate(rows):
@@ -72,21 +82,34 @@ class _Audit:
 
     def only_in(self, base: Base) -> Iterator[LeftOut]:
         """Yield a summary for each restored shard that lacks unlogged entries of a base. `omitted` covers logged ones."""
-        (name, end), catalog = base, self._catalog
-        if end.now_ms > catalog.at_ms:
+        if base.end.now_ms > self._catalog.at_ms:
             return
         for source, past in self._sources_of(base):
-            shared = _last_shared(past, end.lineage)
-            if source < name.shard:  # an ancestor's entry at the same index is a different one
-                shared = min(shared, name.point - 1)
-            if end.through <= shared or self._is_abandoned(name.shard, name.line, end.now_ms, source, past):
-                continue
-            unlogged = last_unlogged(catalog.lines, catalog.divisions, base)
-            while unlogged in end.lineage.forks:  # the entry of a recovery has no commands
-                unlogged -= 1
-            if unlogged > shared:
+            if (shared := self._lacks_after(base, source, past)) is not None:
                 since_ms = newest_restored_ms(self._archive, past) if shared == past.last else 0
-                yield LeftOut(name.shard, end.through - shared, 0, since_ms, more_in_base=True)
+                yield LeftOut(base.name.shard, base.end.through - shared, 0, since_ms, more_in_base=True)
+
+    def short_of(self, base: Base) -> Iterator[tuple[ShardId, RestoreSource]]:
+        """Yield the sources that lack unlogged entries of a later base, unless their log continues beyond the target time."""
+        numbers, catalog = (0, *base.end.lineage.numbers), self._catalog
+        for source, past in self._sources_of(base):
+            later = [line.later_than(catalog.at_ms) for number, line in catalog.lines.of(source).items() if number in numbers]
+            continues = any(each is not None and each.first <= past.last + 1 for each in later)
+            if not continues and self._lacks_after(base, source, past) is not None:
+                yield source, past
+
+    def _lacks_after(self, base: Base, source: ShardId, past: RestoreSource) -> int | None:
+        """Return the last index that a source shares with a base, or None if it lacks no unlogged entry of that base."""
+        name, end = base
+        shared = _last_shared(past, end.lineage)
+        if source < name.shard:  # an ancestor's entry at the same index is a different one
+            shared = min(shared, name.point - 1)
+        if end.through <= shared or self._is_abandoned(name.shard, name.line, end.now_ms, source, past):
+            return None
+        unlogged = last_unlogged(self._catalog.lines, self._catalog.divisions, base)
+        while unlogged in end.lineage.forks:  # the entry of a recovery has no commands
+            unlogged -= 1
+        return shared if unlogged > shared else None
 
     def _sources_of(self, base: Base) -> list[tuple[ShardId, RestoreSource]]:
         """Return the sources from which the documents of a base are restored."""

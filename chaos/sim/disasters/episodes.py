@@ -591,6 +591,7 @@ _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.child_archived_af
 _episode(nodes=6, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.stale_range_beside_gap)
 _episode(archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.erasure_before_orphan)
 _episode(archive=PROMPT, quiet=True)(overlap_episodes.commands_before_orphan)
+_episode(archive=FREQUENT_BASES, quiet=True)(overlap_episodes.time_before_unlogged_base)
 _episode(archive=FREQUENT_BASES, quiet=True)(overlap_episodes.base_after_unarchived_split)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(overlap_episodes.time_after_abandoned_base)
 _episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True)(overlap_episodes.abandoned_child_in_map)

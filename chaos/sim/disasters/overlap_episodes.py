@@ -184,6 +184,24 @@ async def time_after_abandoned_base(stage: Stage) -> None:
         raise Violation("archives", f"a restore of the latest state reports what a recovery abandoned: {left_out}")
 
 
+async def time_before_unlogged_base(stage: Stage) -> None:
+    """A restore targets a time between the end of the archived log and a base that has arrived ahead of that log."""
+    await elect_and_archive(stage, system=N3)
+    archive = stage.world.stores.archive_of(stage.world.machines.cluster)
+    stage.stall_uploads(N2, prefix=LOGS)
+    await stage.write()
+    await _unlogged_base(stage)
+    line = read_catalog(archive).lines[PARENT, 0]
+    at_ms = min([each.end.now_ms for each in line.bases if each.name.point > line.logged]) - 1
+    for latest in (True, False):
+        if PARENT not in plan_restore(archive, at_ms, latest=latest).catalog.before_gaps:
+            raise Violation("losses", "a restore silently ends a shard before its target time")
+    stage.resume_uploads(N2)
+    await until(lambda: read_catalog(archive).lines[PARENT, 0].later_than(at_ms) is not None)
+    if plan_restore(archive, at_ms).catalog.before_gaps:
+        raise Violation("archives", "a restore reports a gap that the log has filled")
+
+
 async def _unlogged_base(stage: Stage) -> Base:
     """Stall the log of the parent's leader, and write until a base has some of the new commands."""
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)

@@ -64,6 +64,7 @@ RARER = (
     "reshipped_entries_not_audited",
     "gap_hidden_by_stale_range",
     "bases_not_audited",
+    "gap_at_target_unreported",
     "unlogged_base_cut_off",
     "abandoned_child_recovered",
     "fork_without_cessions",
