@@ -115,6 +115,11 @@ def gap_at_target_unreported(patch: Patch) -> None:
     patch.set(restore, "short_of_target", lambda *arguments: {})
 
 
+@mutant("a target time hides entries that only a survivor shipped", _in("time-in-reshipped-log"), checker="losses")
+def reshipped_entries_cut_off(patch: Patch) -> None:
+    patch.set(catalog, "_extend_to_target", lambda *arguments: None)
+
+
 @mutant("a target time hides a base that is ahead of the log", _in("time-after-unlogged-base"), checker="losses")
 def unlogged_base_cut_off(patch: Patch) -> None:
     patch.set(catalog, "_has_base_beyond_log", lambda *arguments: False)

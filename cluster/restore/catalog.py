@@ -34,7 +34,7 @@ from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.abandoned import AbandonedRun, abandoned_runs, is_same_entry
 from cluster.restore.replayed import Heal, erasures_in, heals_in
-from cluster.restore.reshipped import first_to_adopt, is_stranded
+from cluster.restore.reshipped import continues, first_to_adopt, is_stranded
 from cluster.restore.restore_source import (
     Base,
     Division,
@@ -389,6 +389,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
         catalog.since = day
     _compare_doubles(archive, catalog)
     _settle_reshipped(archive, catalog)
+    _extend_to_target(archive, catalog)
     reset_cuts(archive, catalog)
     return catalog
 
@@ -596,10 +597,31 @@ def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
         first = first_to_adopt(lines, catalog.divisions, shard, line, partial(_is_of_ancestor, archive, lines, shard, line))
         earlier, adopted = line.lineage.until(line.logged), [] if first is None else entries_after(line.segments, first - 1)
         _forget_entries(catalog, shard, line)
-        for each in sorted(adopted):
-            with suppress(ObjectGone):
-                _note_log(catalog, each.name, [(part_of(shard, earlier, each.first, each.last), archive.entries(each))])
-                lines[shard, earlier.line].adopted.setdefault(number, each.first)
+        _adopt(archive, catalog, earlier, adopted)
+
+
+def _extend_to_target(archive: Archive, catalog: Catalog) -> None:
+    """Extend the timeline of the target time with the entries that were first archived after a later recovery.
+
+    The first entry after the target time is included, because it shows that no earlier one is missing.
+    """
+    for (shard, _), line in sorted(catalog.lines.items()):
+        later = line.later_than(catalog.at_ms)
+        if later is None or later.first >= line.lineage.fork:
+            continue
+        last = LogIndex(_last_until(archive.entries(later), catalog.at_ms) + 1)
+        earlier = catalog.lines.get((shard, line.lineage.until(last).line))
+        if earlier is not None and earlier.later_than(catalog.at_ms) is None and continues(line, earlier, last):
+            entries = [each._replace(last=min(each.last, last)) for each in line.segments if each.first <= last]
+            _adopt(archive, catalog, earlier.lineage, entries_after(entries, earlier.logged))
+
+
+def _adopt(archive: Archive, catalog: Catalog, earlier: Lineage, segments: list[LogSegment]) -> None:
+    """Add segments of a later timeline to an earlier one."""
+    for each in sorted(segments):
+        with suppress(ObjectGone):
+            _note_log(catalog, each.name, [(part_of(each.shard, earlier, each.first, each.last), archive.entries(each))])
+            catalog.lines[each.shard, earlier.line].adopted.setdefault(each.line, each.first)
 
 
 def _is_of_ancestor(archive: Archive, lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:

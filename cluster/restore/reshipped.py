@@ -19,7 +19,7 @@ from collections.abc import Callable
 
 from cluster.ids import LogIndex, ShardId, Term
 from cluster.raft.lineage import Lineage
-from cluster.restore.restore_source import Divisions, LogLineage, LogLineages, origins
+from cluster.restore.restore_source import Divisions, LogLineage, LogLineages, may_overwrite, origins
 
 
 def is_stranded(lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:
@@ -48,6 +48,14 @@ def first_to_adopt(
     # The earlier timeline has only committed entries. A log that differs from it was left behind by a deposed leader.
     agrees = line.term_of(index) in (None, term)
     return LogIndex(index + 1) if agrees and line.logged > index else None
+
+
+def continues(line: LogLineage, earlier: LogLineage, last: LogIndex) -> bool:
+    """Whether a timeline's entries up to `last` agree with the log and the bases of an earlier timeline."""
+    is_committed = line.inherited is not None and last <= line.inherited
+    ahead = [each for each in earlier.bases if each.name.point > earlier.logged]
+    agrees = is_committed or all(line.term_of(each.name.point) == each.end.term for each in ahead)
+    return agrees and not may_overwrite(line, earlier)
 
 
 def _supersedes(other: LogLineage, stranded: LogLineage, first: int) -> bool:

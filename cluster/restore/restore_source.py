@@ -118,7 +118,7 @@ class LogLineage:
     terms: the first and last archived index of each term.
     excluded: the bases from which the shard must not be restored.
     inherited: see `LogPart`.
-    adopted: the first index that each stranded timeline has added, by its number (`cluster.restore.reshipped`).
+    adopted: the first index that each later timeline has added, by its number (`cluster.restore.reshipped`).
     """
 
     lineage: Lineage

@@ -214,6 +214,29 @@ async def time_before_overwrite(stage: Stage) -> None:
         raise Violation("losses", f"a restore omits commands that a later recovery replaced, and reports {plan.left_out}")
 
 
+async def time_in_reshipped_log(stage: Stage) -> None:
+    """A restore targets a time before a recovery. Only the new timeline has archived the commands around that time."""
+    world = stage.world
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    await stage.complete_archive()
+    stage.stall_uploads(N2, N3)
+    await stage.write()
+    await stage.housekeep()
+    last, at_ms = (await stage.leader(FIRST)).core.replicas[FIRST].settled, world.true_wall_ms
+    await stage.housekeep()
+    await stage.write()
+    await stage.housekeep()
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.write()
+    await stage.ship()
+    for latest in (True, False):
+        plan = plan_restore(world.stores.archive_of(world.machines.cluster), at_ms, latest=latest)
+        if (end := plan.pasts[FIRST].last) < last:
+            raise Violation("losses", f"a restore ends at entry {end} instead of {last}, and reports {plan.left_out}")
+
+
 async def first_logs_of_boot_deleted(stage: Stage) -> None:
     """The store loses a node's first log objects after a restart. Its later objects have only entries of another shard."""
     world, objects = stage.world, stage.world.stores.bucket.objects

@@ -65,6 +65,7 @@ RARER = (
     "gap_hidden_by_stale_range",
     "bases_not_audited",
     "gap_at_target_unreported",
+    "reshipped_entries_cut_off",
     "unlogged_base_cut_off",
     "abandoned_child_recovered",
     "fork_without_cessions",
