@@ -9,4 +9,5 @@
 | repairs | when the operator has finished, every shard accepts commands | `chaos/sim/disasters/run.py` |
 | archives | an archive that `moot status` reports as complete can be restored | `archives.py` |
 | archives | no new object makes a restore lose commands that the operator has not abandoned | `growth.py` |
+| archives | a point-in-time restore omits no archived command silently | `targets.py` |
 """

@@ -13,11 +13,11 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from chaos.checkers.disasters.folder import Folder
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import SPACE
 from cluster.archive.logs import decode_log
 from cluster.archive.names import LOGS, parse_base_name
-from cluster.archive.objects import ObjectGone
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.restore.catalog import Archive
@@ -79,28 +79,10 @@ class Growth:
         return sampled
 
 
-class _Folder:
-    """A read-only copy of one cluster's archive, optionally without one object. Reading it consumes no random numbers."""
-
-    def __init__(self, bucket: Bucket, cluster: str, without: str) -> None:
-        self._keys = bucket.keys
-        folder = f"{cluster}/"
-        self._objects = {path.removeprefix(folder): body for path, body in bucket.objects.items() if path.startswith(folder)}
-        self._objects.pop(without, None)
-
-    def names(self, prefix: str) -> list[str]:
-        return sorted([name for name in self._objects if name.startswith(prefix)])
-
-    def read(self, name: str) -> bytes:
-        if name not in self._objects:
-            raise ObjectGone(f"{name} is not in the archive", object=name)
-        return self._keys.decrypt(name, self._objects[name])
-
-
 def _latest(bucket: Bucket, cluster: str, without: str = "") -> Plan | None:
     """Plan a restore to the latest state. Return None if the restore would fail, since it then loses nothing silently."""
     try:
-        return draft_restore(Archive(_Folder(bucket, cluster, without), cluster), latest=True, before_gaps=True)
+        return draft_restore(Archive(Folder(bucket, cluster, {without}), cluster), latest=True, before_gaps=True)
     except ArchiveDamaged:
         return None
 

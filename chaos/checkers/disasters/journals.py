@@ -41,6 +41,7 @@ class Acknowledged:
     line: the text that the command appended to its journal document.
     logged: the timeline and index of its log entry.
     term: the Raft term of that entry.
+    wall_ms: the Unix time of the acknowledgement, or the shard's time when the command ran if that was later.
     """
 
     line: str
@@ -48,6 +49,12 @@ class Acknowledged:
     logged: LogPlace
     term: int
     at_ms: float
+    wall_ms: int
+
+    @property
+    def number(self) -> int:
+        """The number that the client assigned to the command."""
+        return int(self.line.split()[1])
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,12 +63,14 @@ class Consent:
     `at_ms`.
 
     term: the consent covers only entries with a higher term.
+    wall_ms: the Unix time of the consent on the slowest clock.
     """
 
     interval: Interval
     kept: LogPlace
     at_ms: float
     term: int
+    wall_ms: int
 
 
 class Journals(Checker):
@@ -75,14 +84,14 @@ class Journals(Checker):
         self._checked: set[tuple[str, int, int, bytes]] = set()
         self._predecessors: dict[str, str] = {}
         self._meanings: dict[tuple[str, int, int], str] = {}
-        self._entries: dict[int, tuple[int, int]] = {}
-        """The index and the term of the entry in which each command last ran, by its number."""
+        self._entries: dict[int, tuple[int, int, int]] = {}
+        """The index and term of the entry in which each command last ran, and the shard's time then, by its number."""
         self._began_ms: dict[int, float] = {}
         """When each command first ran, by its number."""
         self.commands: dict[str, list[Acknowledged]] = {}
         """The acknowledged commands, by key."""
         self._aborted: set[str] = set()
-        self._consents: list[Consent] = []
+        self.consents: list[Consent] = []
         self._excused_ms = -math.inf
         self.preserved_ms: dict[str, float] = {}
         """For each key, the time up to which acknowledged commands have a surviving copy. No consent covers their loss."""
@@ -92,7 +101,8 @@ class Journals(Checker):
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if number := number_of(command):
-            self._entries[number] = index, node.core.replicas[ShardId(shard)].raft.term_of(LogIndex(index))
+            replica = node.core.replicas[ShardId(shard)]
+            self._entries[number] = index, replica.raft.term_of(LogIndex(index)), replica.time_ms
             self._began_ms.setdefault(number, self.world.now_ms)
 
     def applied(self, node: SimulatedNode) -> None:
@@ -128,9 +138,10 @@ class Journals(Checker):
 
     def acknowledged(self, key: str, number: int, reply: Reply) -> None:
         """Record that a client received the acknowledgement of a command."""
-        index, term = self._entries[number]
+        index, term, time_ms = self._entries[number]
         logged = reply.epoch // EPOCHS_SKIPPED, index
-        command = Acknowledged(msgspec.json.decode(reply.payload), reply.epoch, logged, term, self.world.now_ms)
+        wall_ms = max(time_ms, self.world.true_wall_ms)
+        command = Acknowledged(msgspec.json.decode(reply.payload), reply.epoch, logged, term, self.world.now_ms, wall_ms)
         self.commands.setdefault(key, []).append(command)
 
     def aborted(self, number: int) -> None:
@@ -139,7 +150,8 @@ class Journals(Checker):
 
     def agreed(self, interval: Interval, kept: LogPlace, term: int = 0) -> None:
         """Record the operator's consent to lose a range's entries that follow `kept` and have a higher term than `term`."""
-        self._consents.append(Consent(interval, kept, self.world.now_ms, term))
+        wall_ms = min(self.world.true_wall_ms, *[node.wall_ms for node in self.world.nodes.values()])
+        self.consents.append(Consent(interval, kept, self.world.now_ms, term, wall_ms))
 
     def excuse_payments(self) -> None:
         """Record a warning to the operator that shards may disagree about the messages that documents have exchanged so far."""
@@ -149,7 +161,7 @@ class Journals(Checker):
         """Check that a linearizable read includes every command that was acknowledged before the read began."""
         lines = self._last_read[key] = msgspec.json.decode(reply.payload)["lines"]
         present = set(lines)
-        if self._aborted and not self._consents and (ran := self._aborted & {line.rpartition(" ")[0] for line in lines}):
+        if self._aborted and not self.consents and (ran := self._aborted & {line.rpartition(" ")[0] for line in lines}):
             raise Violation("states", f"{key} has '{min(ran)}', but its client was told that it was aborted")
         for command in self.commands.get(key, ()):
             if command.line in present or command.at_ms >= began_ms:
@@ -162,13 +174,13 @@ class Journals(Checker):
             if not self.is_given_up(key, command):
                 raise Violation("losses", f"{what}; the operator was not told that entry {command.logged} would be lost")
 
-    def is_given_up(self, key: str, command: Acknowledged) -> bool:
-        """Return whether the operator has agreed to lose a command."""
-        return any(self._covers(consent, key, command) for consent in self._consents)
+    def is_given_up(self, key: str, command: Acknowledged, by_ms: float = math.inf) -> bool:
+        """Return whether the operator had agreed to lose a command by the Unix time `by_ms`."""
+        return any(self._covers(consent, key, command) for consent in self.consents if consent.wall_ms <= by_ms)
 
     def _covers(self, consent: Consent, key: str, command: Acknowledged) -> bool:
         start, end = consent.interval
-        existed = self._began_ms[int(command.line.split()[1])] <= consent.at_ms
+        existed = self._began_ms[command.number] <= consent.at_ms
         return start <= key_hash(SPACE, key) < end and command.logged > consent.kept and command.term > consent.term and existed
 
     def unsettled(self) -> Violation | None:

@@ -57,6 +57,7 @@ class _Phases:
         await self._repaired()
         self._traffic.stop()
         await self._audit()
+        world.targets.check()
 
     async def _play(self, episode: str) -> None:
         world, operator, traffic = self._world, self._operator, self._traffic

@@ -10,6 +10,7 @@ from chaos.checkers.disasters.archives import Archives
 from chaos.checkers.disasters.growth import Growth
 from chaos.checkers.disasters.journals import Journals
 from chaos.checkers.disasters.owners import Owners
+from chaos.checkers.disasters.targets import Targets
 from chaos.sim.disasters.machines import Machines, Stores
 from chaos.sim.disasters.operator import Interrupted
 from chaos.sim.disasters.traffic import halting_number
@@ -152,6 +153,7 @@ class DisasterWorld(World):
         self.owners = Owners(self)
         self.archives = Archives(self)
         self.growth = Growth(self)
+        self.targets = Targets(self)
         return self.machines, self.journals, self.owners, self.traces
 
     def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
@@ -162,3 +164,4 @@ class DisasterWorld(World):
 
     def archived(self, name: str, body: bytes) -> None:
         self.growth.archived(name, body)
+        self.targets.archived(name)
