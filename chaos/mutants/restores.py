@@ -120,6 +120,11 @@ def reshipped_entries_cut_off(patch: Patch) -> None:
     patch.set(catalog, "_extend_to_target", lambda *arguments: None)
 
 
+@mutant("a second recovery hides entries that only the first shipped", _in("time-before-two-recoveries"), checker="losses")
+def dead_end_ignored(patch: Patch) -> None:
+    patch.set(catalog.Catalog, "is_later_dead_end", lambda *arguments: False)
+
+
 @mutant("a target time hides a base that is ahead of the log", _in("time-after-unlogged-base"), checker="losses")
 def unlogged_base_cut_off(patch: Patch) -> None:
     patch.set(catalog, "_has_base_beyond_log", lambda *arguments: False)

@@ -337,6 +337,11 @@ class Catalog:
             for key, line in later.items():
                 self.cuts[key] = min(self.cuts.get(key, last), LogIndex(line.lineage.fork - 1))
 
+    def is_later_dead_end(self, shard: ShardId, lineage: Lineage) -> bool:
+        """Whether a timeline began after the target time, and a newer one does not descend from it."""
+        newer = [line.lineage for number, line in self.lines.of(shard).items() if number > lineage.line]
+        return (lineage.line + 1) * 1000 > self.at_ms and any(lineage.line not in (0, *each.numbers) for each in newer)
+
     def _has_begun(self, lineage: Lineage) -> bool:
         """Whether a timeline's number shows that it began before the target time.
 
@@ -607,9 +612,13 @@ def _extend_to_target(archive: Archive, catalog: Catalog) -> None:
     """
     for (shard, _), line in sorted(catalog.lines.items()):
         later = line.later_than(catalog.at_ms)
-        if later is None or later.first >= line.lineage.fork:
-            continue
-        last = LogIndex(_last_until(archive.entries(later), catalog.at_ms) + 1)
+        last = fork = line.lineage.fork
+        if later is not None and later.first < fork:
+            last = LogIndex(_last_until(archive.entries(later), catalog.at_ms) + 1)
+        if last >= fork:
+            if not catalog.is_later_dead_end(shard, line.lineage):
+                continue  # the restore can follow this timeline itself
+            last = LogIndex(fork - 1)
         earlier = catalog.lines.get((shard, line.lineage.until(last).line))
         if earlier is not None and earlier.later_than(catalog.at_ms) is None and continues(line, earlier, last):
             entries = [each._replace(last=min(each.last, last)) for each in line.segments if each.first <= last]

@@ -143,7 +143,7 @@ class _Audit:
 
     def _last_copy(self, shard: ShardId, lineage: Lineage) -> int:
         """Return the index up to which a timeline repeats entries that are restored, or audited in an earlier timeline."""
-        if shard in self._pasts and (self._catalog.at_ms == math.inf or self._pasts[shard].lineage.line >= lineage.line):
+        if shard in self._pasts and (self._catalog.at_ms == math.inf or lineage.line in self._pasts[shard].lineage.numbers):
             return lineage.fork
         earlier = [line.logged for number, line in self._catalog.lines.of(shard).items() if number < lineage.line]
         return min(lineage.fork, max(earlier, default=0))

@@ -515,6 +515,7 @@ _episode(nodes=4, archive=SMALL_LOGS, quiet=True)(line_episodes.child_lost_befor
 _episode(archive=TINY_LOGS, uses_archive=False, quiet=True)(line_episodes.reshipped_entries_damaged)
 _episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_before_overwrite)
 _episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_in_reshipped_log)
+_episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_before_two_recoveries)
 _episode(archive=PROMPT, quiet=True)(line_episodes.first_logs_of_boot_deleted)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(line_episodes.base_beyond_log)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(line_episodes.abandoned_child_needed)

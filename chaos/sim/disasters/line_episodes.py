@@ -237,6 +237,38 @@ async def time_in_reshipped_log(stage: Stage) -> None:
             raise Violation("losses", f"a restore ends at entry {end} instead of {last}, and reports {plan.left_out}")
 
 
+async def time_before_two_recoveries(stage: Stage) -> None:
+    """A restore targets a time before two recoveries. Only the first archived the last commands; the second used a reserve."""
+    world, shards = stage.world, (SYSTEM_SHARD, FIRST)
+    await stage.complete_archive()
+    for shard in shards:
+        await stage.elect(shard, N3)
+        await stage.demote_followers(shard)
+        stage.ignore_invitations(N2, shard)
+    await stage.ship()
+    stage.stall_uploads(N3)
+    stage.partition(N2)
+    await stage.write()
+    await stage.traffic.deploy()
+    await stage.housekeep()
+    ends, at_ms = {shard: world.nodes[N1].core.replicas[shard].settled for shard in shards}, world.true_wall_ms
+    await stage.housekeep()
+    stage.destroy(N3)
+    command = world.loop.begin(stage.try_recovery(N3))
+    await until(lambda: {shard for shard, _ in world.growth.forked}.issuperset(shards))
+    await stage.housekeep()
+    command.cancel()
+    stage.destroy(N1)
+    stage.restart(N2)
+    await stage.recover()
+    await stage.write()
+    await stage.housekeep()
+    plan = plan_restore(world.stores.archive_of(world.machines.cluster), at_ms)
+    pasts = plan.pasts
+    if short := [shard for shard, end in ends.items() if pasts[shard].last < end or not pasts[shard].lineage.includes(0, end)]:
+        raise Violation("losses", f"a restore omits commands of the shards {short}, and reports {plan.left_out}")
+
+
 async def first_logs_of_boot_deleted(stage: Stage) -> None:
     """The store loses a node's first log objects after a restart. Its later objects have only entries of another shard."""
     world, objects = stage.world, stage.world.stores.bucket.objects

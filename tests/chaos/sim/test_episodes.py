@@ -66,6 +66,7 @@ RARER = (
     "bases_not_audited",
     "gap_at_target_unreported",
     "reshipped_entries_cut_off",
+    "dead_end_ignored",
     "unlogged_base_cut_off",
     "abandoned_child_recovered",
     "fork_without_cessions",
