@@ -91,10 +91,15 @@ def plan_split(state: MapState, shard: ShardId, at: int, next_shard: int = 0) ->
     return replace(state, version=state.version + 1, splits=(*state.splits, split)), split
 
 
-def apply_split(state: MapState, split: Split, configured: LogIndex, replicas: tuple[Placement, ...]) -> MapState:
+def apply_split(
+    state: MapState, split: Split, configured: LogIndex, replicas: tuple[Placement, ...], *, keeps_plan: bool = False
+) -> MapState:
     """Return the map after entry `configured` of a shard's log split the shard. It is unchanged if it has the new shard.
 
     `replicas` are the voters of both shards at that entry. Raises InvalidRequest if the split is inconsistent with the map.
+
+    keeps_plan: whether a plan to split the lower half survives. A recovered map can have such a plan before it learns of this
+    split. The shard may be executing the plan, so dropping it would free an ID that is in use.
     """
     known = ShardMap(state)
     if known.get(split.child) is not None:
@@ -108,5 +113,5 @@ def apply_split(state: MapState, split: Split, configured: LogIndex, replicas: t
     for each in state.shards:
         shards += [lower, upper] if each.shard == split.shard else [each]
     next_replica = max(state.next_replica, *[place.replica + 1 for place in replicas])
-    plans = tuple(each for each in state.splits if each.shard != split.shard)
+    plans = tuple(each for each in state.splits if each.shard != split.shard or (keeps_plan and each.at < split.at))
     return MapState(state.version + 1, next_replica, tuple(shards), plans)

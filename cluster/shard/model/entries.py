@@ -42,6 +42,7 @@ class Rules(NamedTuple):
     marks_spelling: if a command was validated against a different version of the code than the document runs, the command's
     response is stored without a payload digest.
     erases_frozen: an erasure runs even on a replica that has frozen the document.
+    keeps_split_plans: the late report of an earlier split does not cancel the shard's next split.
     isolates: leaders may log the isolation or abort of a command.
     heals: leaders may log heals.
     """
@@ -55,11 +56,12 @@ class Rules(NamedTuple):
     ends_chain: bool = True
     marks_spelling: bool = True
     erases_frozen: bool = True
+    keeps_split_plans: bool = True
     isolates: bool = True
     heals: bool = True
 
 
-_RULES_3 = Rules(isolates=False, heals=False)
+_RULES_3 = Rules(keeps_split_plans=False, isolates=False, heals=False)
 _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )

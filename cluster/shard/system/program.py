@@ -54,6 +54,7 @@ from cluster.payloads import Redacted, Unredacted
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
 from cluster.shard.model.deployments import Space
+from cluster.shard.model.entries import RULES
 from cluster.shard.model.program_cache import Bundles
 from cluster.shard.system import access, balances, held_alarms, nodes, recoveries, settings, spaces
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
@@ -465,7 +466,8 @@ class SystemInstance(Instance):
             after, split = plan_split(now.shard_map, ShardId(request.shard), request.at, now.next_shard)
         else:
             split = Split(ShardId(request.shard), request.at, ShardId(request.child))
-            after = apply_split(now.shard_map, split, LogIndex(request.configured), request.replicas)
+            keeps_plan = RULES[now.semantics].keeps_split_plans
+            after = apply_split(now.shard_map, split, LogIndex(request.configured), request.replicas, keeps_plan=keeps_plan)
         changed = after is not now.shard_map
         if changed:
             self.metadata = replace(now, version=version, shard_map=after)

@@ -249,6 +249,16 @@ def test_log_semantics_4_begins_when_protocol_4_is_required() -> None:
         run(program, instance, "require", protocol=5)
 
 
+@pytest.mark.parametrize(("protocol", "at", "kept"), [(4, 500, True), (4, 2000, False), (3, 500, False)])
+def test_the_late_report_of_a_split_keeps_a_plan_that_the_shard_may_be_executing(protocol, at, kept) -> None:
+    program, instance = fresh()
+    run(program, instance, "", shard_map=code(MAP.encode()))
+    instance.metadata = msgspec.structs.replace(instance.metadata, protocol=protocol, next_shard=100)
+    assert run(program, instance, "split", shard=1, at=at) is Code.OK
+    assert run(program, instance, "divided", shard=1, at=1000, child=3, configured=8, replicas=[[1, "n1"]]) is Code.OK
+    assert [split.child for split in instance.metadata.shard_map.splits] == [100] * kept
+
+
 def test_a_split_is_planned_and_then_reported_as_done() -> None:
     program, instance = fresh()
     run(program, instance, "", shard_map=code(MAP.encode()))
