@@ -363,7 +363,8 @@ class NodeConfig:
     labels: Mapping[str, str] = _setting(
         None,
         "The node's failure domains: its host and its zone. Set the labels if several nodes can fail together. The cluster "
-        "then spreads the replicas of each shard across hosts and zones.",
+        "then spreads the replicas of each shard across hosts and zones. The default host is `node_id` with `processes`, and "
+        "otherwise the address that the node advertises, unless that is a loopback address.",
         default_factory=dict,
     )
     heartbeat_interval_ms: int = _setting(

@@ -67,6 +67,7 @@ class CoreDependencies:
     lost.
     first_nodes, shard_count, replication_factor: the inputs of the initial shard map, which applies until the system shard
     provides a newer one. `first_nodes` is empty if the cluster metadata is already on disk.
+    first_hosts: the hosts of `first_nodes`, if the initial shard map must separate them.
     peers: the other nodes, by default those in `first_nodes`. The node uses this list only until the cluster metadata lists the
     nodes.
     cache_bytes_max: the document cache size for all shards combined.
@@ -97,6 +98,7 @@ class CoreDependencies:
     compaction: CompactionConfig = field(default_factory=CompactionConfig)
     commands_max: int = COMMANDS_MAX
     connection_grace_ms: int = GRACE_MS
+    first_hosts: Mapping[NodeId, str] = field(default_factory=dict)
     peers: list[NodeId] | None = None
     crowds: WatchGroupLimits = USUAL_CROWDS
     cluster_id: bytes = b""
@@ -244,7 +246,7 @@ def _first_map(around: CoreDependencies, decided: MapState | None) -> ShardMap:
     """Return the shard map that assigns an empty data directory its initial replicas. A node that joined later gets none."""
     if decided is not None and not around.first_nodes:
         return ShardMap(decided)
-    return bootstrap(around.first_nodes, around.shard_count, around.replication_factor)
+    return bootstrap(around.first_nodes, around.shard_count, around.replication_factor, around.first_hosts)
 
 
 def _opened(

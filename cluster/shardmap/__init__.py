@@ -5,6 +5,7 @@ stale.
 
     hashing      the key hash, which places a document in the 32-bit hash space
     map          the shard map: each shard's hash range and the nodes of its replicas
+    first_voters the voters of the initial map
     split        shard splits: choosing the split point, planning the split and updating the map
     nodes        the node registry and the placement settings
     recoveries   the audit log of recoveries from quorum loss

@@ -9,6 +9,7 @@ Invariant: the ranges of the other shards are sorted, disjoint, and together cov
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 
@@ -16,8 +17,10 @@ import msgspec
 from msgspec import Struct
 
 from cluster.config import SHARDS_MAX
+from cluster.empty import NO_ENTRIES
 from cluster.errors import ConfigurationInvalid
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
+from cluster.shardmap.first_voters import first_voters
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 SYSTEM_SPACE = "system"
@@ -167,8 +170,10 @@ def with_replicas(state: MapState, shard: ShardId, configured: LogIndex, replica
     return MapState(state.version + 1, next_replica, shards, state.splits)
 
 
-def bootstrap(nodes: list[NodeId], shard_count: int, replication_factor: int) -> ShardMap:
-    """Return a cluster's initial map: equal ranges, replicas assigned round-robin, and the system shard on every node.
+def bootstrap(
+    nodes: list[NodeId], shard_count: int, replication_factor: int, hosts: Mapping[NodeId, str] = NO_ENTRIES
+) -> ShardMap:
+    """Return a cluster's initial map: equal ranges, with the replicas that `first_voters` chooses.
 
     Every node computes the same map from the same list, so a new cluster needs no coordination. Raises ConfigurationInvalid.
     """
@@ -179,16 +184,14 @@ def bootstrap(nodes: list[NodeId], shard_count: int, replication_factor: int) ->
     if not replication_factor >= 1:
         raise ConfigurationInvalid("replication factor must be at least 1")
     ordered = sorted(nodes)
-    copies = min(replication_factor, len(ordered))
+    voters = first_voters(ordered, min(replication_factor, len(ordered)), hosts)
     shards = []
     for number in range(shard_count + 1):
         start = 0
         end = 0
-        holders = ordered
         if number != SYSTEM_SHARD:
             start = HASH_SPACE * (number - 1) // shard_count
             end = HASH_SPACE * number // shard_count
-            holders = [ordered[(number - 1 + step) % len(ordered)] for step in range(copies)]
-        places = tuple(Placement(ReplicaId(step), node) for step, node in enumerate(holders, 1))
+        places = tuple(Placement(ReplicaId(step), node) for step, node in enumerate(next(voters), 1))
         shards.append(Shard(ShardId(number), start, end, 1, places))
     return ShardMap(MapState(1, len(ordered) + 1, tuple(shards)))

@@ -24,6 +24,10 @@ NODES_MAX = 1_024
 """The maximum size of the registry, including removed nodes."""
 DIRECTORY_BYTES = 16
 """The length of a data directory's ID."""
+HOST_PREFIX = "host "
+"""Precedes a host's label in the maintenance lock. No node has such a name, but older releases store and respect the lock."""
+MAINTAINED_HOST_CHARACTERS_MAX = 63 - len(HOST_PREFIX)
+"""The longest label that fits in the lock."""
 
 
 class Standing(enum.IntEnum):

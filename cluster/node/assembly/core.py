@@ -24,6 +24,7 @@ from cluster.node.divergence_hook import loader_for
 from cluster.node.halt_log import HaltLog
 from cluster.node.handler_failures import HandlerFailures
 from cluster.node.loop import monotonic_ms
+from cluster.node.membership.bootstrap import first_hosts
 from cluster.placement.rules import PlacementRules
 from cluster.raft.config import RaftConfig
 from cluster.shard.model.recent_work import RecentWork
@@ -69,6 +70,7 @@ def build_core(
             generation=storage.generation,
             power_lost_before=storage.power.lost_before,
             first_nodes=[peer.node_id for peer in storage.cluster_file.first],
+            first_hosts=first_hosts(storage.cluster_file),
             shard_count=storage.cluster_file.shard_count,
             replication_factor=storage.cluster_file.replication_factor,
             peers=[peer.node_id for peer in storage.cluster_file.peers],

@@ -3,6 +3,7 @@
 | File | Purpose |
 |---|---|
 | `bootstrap.py` | decides at startup whether to create, join or resume a cluster |
+| `hosts.py` | infers from their addresses which nodes share a host |
 | `credentials.py` | loads or obtains the credentials of a node in a secure cluster |
 | `shared_secrets.py` | the rules for distributing rotated secrets |
 | `data_directory.py` | opens the data directory, and replaces a corrupt store |

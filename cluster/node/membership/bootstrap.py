@@ -56,6 +56,7 @@ from cluster.node.membership.data_directory import (
     open_directory,
     process_directories,
 )
+from cluster.node.membership.hosts import hosts_to_separate, with_host_label
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.open_files import open_files
 from cluster.session.failures import error_of
@@ -106,7 +107,7 @@ class Shown:
 class Bootstrap:
     """The result of bootstrapping: an open data directory and everything else that a node needs to start.
 
-    config: the node's configuration, with `advertise` filled in from the data directory if necessary.
+    config: the node's configuration, with `advertise` and the `host` label filled in if necessary.
     credentials: None in a plain cluster.
     """
 
@@ -157,7 +158,7 @@ async def bootstrap(config: NodeConfig) -> Bootstrap:
     _check_single_node(path)
     cluster_file = load_cluster_file(path)
     identity = load_directory_identity(path)
-    config = _with_address(config, cluster_file)
+    config = with_host_label(_with_address(config, cluster_file))
     joining = identity is not None and not identity.boot_generation
     if cluster_file is None and identity is not None and not joining:
         cluster_file = _new_cluster(config, identity.cluster_id)  # the directory was created by a release without this file
@@ -214,7 +215,21 @@ def _new_cluster(config: NodeConfig, known_id: bytes = b"") -> ClusterFile:
         shard_count = int(config.processes) * len(listed)
         # Machines with different numbers of processes compute different shard maps, so they must not accept each other.
         cluster_id = blake2b(b"%b%d" % (cluster_id, shard_count), digest_size=16, person=b"moot shards").digest()
+    if hosts_to_separate(listed, config.replication_factor) and cluster_id != known_id:
+        cluster_id = _separated_cluster_id(listed, shard_count)
     return ClusterFile(cluster_id, listed, shard_count, config.replication_factor, listed)
+
+
+def _separated_cluster_id(nodes: tuple[InitialNode, ...], shard_count: int) -> bytes:
+    """Compute the ID of a cluster whose first map separates hosts. It excludes older nodes, which compute another map."""
+    return blake2b(b"%b%d" % (cluster_id_of(nodes), shard_count), digest_size=16, person=b"moot hosts").digest()
+
+
+def first_hosts(cluster_file: ClusterFile) -> dict[NodeId, str]:
+    """Return the hosts that a cluster's first map separates. There are none if a release before 0.4 created the cluster."""
+    if cluster_file.cluster_id != _separated_cluster_id(cluster_file.first, cluster_file.shard_count):
+        return {}
+    return hosts_to_separate(cluster_file.first, cluster_file.replication_factor)
 
 
 def cluster_id_of(nodes: tuple[InitialNode, ...]) -> bytes:
