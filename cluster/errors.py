@@ -408,9 +408,9 @@ class NodeHolds(RejectedError):
 
 
 class UnderMaintenance(RejectedError):
-    """Another node is under maintenance, and only one node can be under maintenance at a time.
+    """Another node or host is under maintenance, and only one can be under maintenance at a time.
 
-    node: the node that is under maintenance.
+    node: the node that is under maintenance, or the word `host` and the host's label.
     until_ms: when its maintenance expires, in Unix milliseconds.
     """
 

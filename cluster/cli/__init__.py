@@ -43,6 +43,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
 
     node.py                `moot node start`
     node_process.py        the process of a node or supervisor: event loop, signals, exit codes
+    node_subject.py        the node or host that a command acts on
     node_drain.py          `moot node drain`, `decommission`
     node_maintenance.py    `moot node maintenance`
     backup.py              `moot backup`

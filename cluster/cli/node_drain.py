@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from cluster.cli.node_subject import Subject, WholeHost
 from cluster.cli.output import changing, if_json, out, print_json, say, table, wants_json
 from cluster.cli.reach import CHANGE_TIMEOUT_S, Cluster, run
 from cluster.command_errors import Exit, Refused, Unreachable
@@ -26,11 +27,11 @@ ASK_TIMEOUT_S: Final = 30.0
 NodeName = Annotated[str, typer.Argument(help="Node name, as shown by `moot nodes`.", metavar="NODE")]
 
 
-async def _ask(addresses: list[Place], node: str, standing: int, *, dry_run: bool = False) -> dict[str, Any]:
+async def _ask(addresses: list[Place], subject: Subject, standing: int, *, dry_run: bool = False) -> dict[str, Any]:
     """Change a node's membership state (`standing`), and return the result as a --json row."""
     looks = dry_run or standing == admin_pb2.NODE_STANDING_UNSPECIFIED
-    fields = {"node_id": node, "standing": standing, "dry_run": dry_run}
-    return row_of(await ask_until_answered(addresses, "ChangeStanding", looks=looks, **fields))
+    fields = {**subject.fields, "standing": standing, "dry_run": dry_run}
+    return row_of(await ask_until_answered(addresses, "ChangeStanding", looks=looks, **fields)) | subject.row
 
 
 async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool = False, **fields: Any) -> Any:
@@ -58,14 +59,15 @@ async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool
     )
 
 
-async def _others_first(addresses: list[Place], node: str) -> list[Place]:
-    """Return the reachable nodes with this node last: it exits once it is removed, so only the others can confirm that."""
+async def _others_first(addresses: list[Place], subject: Subject) -> list[Place]:
+    """Return the reachable nodes with the subject's last: they exit once removed, so only the others can confirm that."""
+    own = (await _ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["nodes"] if subject.is_host else [subject.name]
     try:
         answers = await first_answers([*(await gateways(addresses)).values()])
     except ClusterError:
         return addresses  # the next call will report the error
     names = {place: status.node_id for place, status in answers.items() if not isinstance(status, ClusterError)}
-    return sorted(names, key=lambda place: names[place] == node) or addresses
+    return sorted(names, key=lambda place: names[place] in own) or addresses
 
 
 def _show_blockers(row: dict[str, Any]) -> None:
@@ -75,31 +77,31 @@ def _show_blockers(row: dict[str, Any]) -> None:
     out.print(shown)
 
 
-def refused(row: dict[str, Any], what: str) -> Exit:
+def refused(subject: Subject, row: dict[str, Any], what: str) -> Exit:
     """Print why a node cannot be drained, stopped or removed. Raises CommandFailed unless --json is set."""
     if wants_json():
         print_json({**row, "done": False})
         return Exit.REFUSED
     _show_blockers(row)
     raise Refused(
-        f"{row['node']} cannot {what}: blocked by {numbers([each['shard'] for each in row['blockers']])}",
+        f"{subject} cannot {what}: blocked by {numbers([each['shard'] for each in row['blockers']])}",
         next_step="add a node (moot node start --join), start what is down, or undo the drain of another node",
         reason="BLOCKED",
     )
 
 
-async def until_left(addresses: list[Place], node: str, key: str, timeout_s: float) -> dict[str, Any]:
+async def until_left(addresses: list[Place], subject: Subject, key: str, timeout_s: float) -> dict[str, Any]:
     """Wait until the node has no leaderships or no replicas left, printing the remainder whenever it changes.
 
     key: "shards_led" or "shards_held".
     """
     deadline, told = time.monotonic() + timeout_s, ""
     while True:
-        row = await _ask(addresses, node, admin_pb2.NODE_STANDING_UNSPECIFIED)
+        row = await _ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED)
         left = row[key]
         if row["standing"] == "removed" or (key == "shards_led" and not left):
             return {**row, "done": True}
-        text = f"{counted(len(left), 'shard')} left on {node}: {listed(left)}" if left else f"nothing is left on {node}"
+        text = f"{counted(len(left), 'shard')} left on {subject}: {listed(left)}" if left else f"nothing is left on {subject}"
         if text != told:
             say(text)
             told = text
@@ -112,6 +114,7 @@ async def until_left(addresses: list[Place], node: str, key: str, timeout_s: flo
 def drain(
     cluster: Cluster,
     node: NodeName,
+    host: WholeHost = False,
     undo: Annotated[
         bool, typer.Option("--undo", help="End the drain, so that the node can lead shards and receive replicas again.")
     ] = False,
@@ -130,35 +133,36 @@ def drain(
 
     Example: moot node drain n2 && ssh n2 reboot
     """
-    addresses = cluster.places
+    addresses, subject = cluster.places, Subject(node, host)
     wanted = admin_pb2.NODE_STANDING_ACTIVE if undo else admin_pb2.NODE_STANDING_DRAINING
-    if undo and run(_ask(addresses, node, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
+    if undo and run(_ask(addresses, subject, admin_pb2.NODE_STANDING_UNSPECIFIED))["standing"] == "decommissioning":
         raise Refused(
-            f"cannot undo the drain of {node}: the node is being decommissioned",
-            next_step=f"to keep it: moot node decommission {node} --cancel",
+            f"cannot undo the drain of {subject}: a decommission is in progress",
+            next_step=f"to keep it: moot node decommission {subject.argument} --cancel",
             reason="DECOMMISSIONING",
         )
-    row = run(_ask(addresses, node, wanted))
+    row = run(_ask(addresses, subject, wanted))
     if row["blockers"]:
-        return refused(row, "be drained")
+        return refused(subject, row, "be drained")
     if not undo:
-        row |= run(until_left(addresses, node, "shards_led", timeout)) | {"changed": row["changed"]}
+        row |= run(until_left(addresses, subject, "shards_led", timeout)) | {"changed": row["changed"]}
     row.setdefault("done", True)
     if_json(row)
     if undo:
-        say(f"{node} is active: it may lead and get replicas")
-    elif row["standing"] in ("decommissioning", "removed"):
-        say(_told(row, dry_run=False, cancel=False))
+        say(f"{subject} is active: it may lead and get replicas")
+    elif row["standing"] in ("decommissioning", "removed") and not host:
+        say(_told(subject, row, dry_run=False, cancel=False))
     elif row["done"]:
         kept = counted(len(row["shards_held"]), "replica")
-        say(f"{node} is drained: it leads no shard and keeps {kept}; --undo reverts this")
+        say(f"{subject} is drained: it leads no shard and keeps {kept}; --undo reverts this")
     return Exit.DONE if row["done"] else Exit.NO
 
 
-@changing("moot node decommission {node} --status")
+@changing("moot nodes")
 def decommission(
     cluster: Cluster,
     node: NodeName,
+    host: WholeHost = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check whether any shard would prevent the request.")] = False,
     status: Annotated[bool, typer.Option("--status", help="Only show the progress.")] = False,
     cancel: Annotated[
@@ -178,35 +182,35 @@ def decommission(
 
     Example: moot node decommission n2 --dry-run
     """
-    addresses = cluster.places
+    addresses, subject = cluster.places, Subject(node, host)
     wanted = admin_pb2.NODE_STANDING_DECOMMISSIONING
     if status or cancel:
         wanted = admin_pb2.NODE_STANDING_ACTIVE if cancel else admin_pb2.NODE_STANDING_UNSPECIFIED
     waits = not (dry_run or status or cancel)
-    others = run(_others_first(addresses, node)) if waits else addresses
+    others = run(_others_first(addresses, subject)) if waits else addresses
     # the node that applies the change is polled first, so polls reflect it
-    row = run(_ask(others, node, wanted, dry_run=dry_run))
+    row = run(_ask(others, subject, wanted, dry_run=dry_run))
     if row["blockers"]:
-        return refused(row, "leave")
+        return refused(subject, row, "leave")
     if waits:
-        row |= run(until_left(others, node, "shards_held", timeout)) | {"changed": row["changed"]}
+        row |= run(until_left(others, subject, "shards_held", timeout)) | {"changed": row["changed"]}
     done = row["standing"] == "removed" or dry_run or cancel
     if row["standing"] == "removed":
-        cluster.forget([node])
+        cluster.forget(row["nodes"] if host else [node])
     if_json({**row, "done": done})
-    say(_told(row, dry_run=dry_run, cancel=cancel))
+    say(_told(subject, row, dry_run=dry_run, cancel=cancel))
     return Exit.DONE if done else Exit.NO
 
 
-def _told(row: dict[str, Any], *, dry_run: bool, cancel: bool) -> str:
-    node, held = row["node"], len(row["shards_held"])
+def _told(subject: Subject, row: dict[str, Any], *, dry_run: bool, cancel: bool) -> str:
+    held = len(row["shards_held"])
     if row["standing"] == "removed":
-        return f"{node} is permanently removed from the cluster"
+        return f"{subject} is permanently removed from the cluster"
     if dry_run:
-        return f"no blockers: {counted(held, 'replica')} would move from {node} to other nodes"
+        return f"no blockers: {counted(held, 'replica')} would move from {subject} to other nodes"
     if cancel:
-        return f"{node} stays: it may lead and get replicas"
+        return f"{subject} stays: it may lead and get replicas"
     if row["standing"] == "decommissioning":
         left = counted(held, "shard is", "shards are")
-        return f"{node} is leaving: {left} left on it; moot shards why shows what they are waiting for"
-    return f"{node} is {row['standing']} and holds {counted(held, 'replica')}"
+        return f"{subject} is leaving: {left} left on it; moot shards why shows what they are waiting for"
+    return f"{subject} is {row['standing']} and holds {counted(held, 'replica')}"

@@ -1,4 +1,4 @@
-"""`moot node maintenance`: takes a node out of service for a limited time. The cluster allows one node at a time."""
+"""`moot node maintenance`: takes a node or host out of service for a limited time. The cluster allows one at a time."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import typer
 
 from cluster.cli.lengths import length_ms
 from cluster.cli.node_drain import NodeName, ask_until_answered, refused, until_left
+from cluster.cli.node_subject import Subject, WholeHost
 from cluster.cli.output import changing, if_json, say, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
@@ -40,6 +41,7 @@ def maintenance(
             metavar="-- COMMAND",
         ),
     ] = None,
+    host: WholeHost = False,
     length: Annotated[
         str, typer.Option("--for", help="Maximum duration, such as 90s, 30m or 2h; at most 1d.", metavar="TIME")
     ] = "30m",
@@ -53,6 +55,8 @@ def maintenance(
 
     The node transfers its leaderships, and its replicas are not rebuilt elsewhere during maintenance. Only one node in the
     cluster can be under maintenance at a time. The request is rejected if a shard would lose its quorum without the node.
+
+    With --host, all of this applies to the nodes of one host together, so that you can reboot the machine.
 
     Maintenance ends with --end, or automatically after the --for duration. Running the command again resets the timer. `moot
     status` shows active maintenance.
@@ -72,69 +76,69 @@ def maintenance(
         raise _wrong("a command cannot be combined with --end or --dry-run", "omit one of them")
     if work and shutil.which(work[0]) is None:
         raise _wrong(f"command not found: {work[0]!r}", "write it after --, as you would type it")
-    addresses = cluster.places
-    answer = run(ask_until_answered(addresses, "SetMaintenance", node_id=node, duration_ms=lasts_ms, dry_run=dry_run))
-    row: dict[str, Any] = {"node": node, **row_of(answer)}
+    addresses, subject = cluster.places, Subject(node, host)
+    answer = run(ask_until_answered(addresses, "SetMaintenance", duration_ms=lasts_ms, dry_run=dry_run, **subject.fields))
+    row: dict[str, Any] = subject.row | row_of(answer)
     if row["blockers"]:
-        return refused(row, "be stopped")
+        return refused(subject, row, "be stopped")
     row["done"] = True
     if not end and not dry_run:
-        left = run(until_left(addresses, node, "shards_led", timeout))
+        left = run(until_left(addresses, subject, "shards_led", timeout))
         row |= {"done": left["done"], "shards_led": left["shards_led"]}
         if work and row["done"]:
-            _do(work, node, addresses, row["maintenance"]["until_ms"])
+            _do(work, subject, addresses, row["maintenance"]["until_ms"])
             row["maintenance"] = None
     if_json(row)
     if row["done"]:
-        say(_told(row, dry_run=dry_run))
+        say(_told(subject, row, dry_run=dry_run))
     return Exit.DONE if row["done"] else Exit.NO
 
 
-def _do(work: list[str], node: str, addresses: list[Place], until_ms: int) -> None:
+def _do(work: list[str], subject: Subject, addresses: list[Place], until_ms: int) -> None:
     """Run the given command, wait for the node to rejoin a healthy cluster, and end maintenance. Raises CommandFailed."""
-    before = run(_generation(addresses, node))
+    before = run(_generations(addresses, subject))
     code = subprocess.run(work, check=False, stdout=STDERR if wants_json() else None).returncode
     if code:
         raise CommandFailed(
             f"the command ended with exit code {code}",
-            state=f"{node} is still under maintenance",
-            next_step=f"check moot status, then run: moot node maintenance {node} --end",
+            state=f"{subject} is still under maintenance",
+            next_step=f"check moot status, then run: moot node maintenance {subject.argument} --end",
             reason="COMMAND_FAILED",
         )
-    missing = run(_missing(addresses, node, before, until_ms))
+    missing = run(_missing(addresses, subject, before, until_ms))
     if missing:
-        state = f"the maintenance of {node} has expired: its replicas are rebuilt elsewhere if it stays down"
+        state = f"the maintenance of {subject} has expired: its replicas are rebuilt elsewhere if it stays down"
         raise CommandFailed(missing, state=state, next_step="moot status", reason="NOT_BACK")
-    run(ask_until_answered(addresses, "SetMaintenance", node_id=node, duration_ms=0))
+    run(ask_until_answered(addresses, "SetMaintenance", duration_ms=0, **subject.fields))
 
 
-async def _generation(addresses: list[Place], node: str) -> int:
-    """Return the node's boot count as the cluster knows it, or 0 for an unknown node."""
+async def _generations(addresses: list[Place], subject: Subject) -> dict[str, int]:
+    """Return the boot count of each of the subject's nodes, as the cluster knows it."""
     rows = (await overview_data(addresses)).get("nodes", [])
-    return max((row["boot_generation"] for row in rows if row["node_id"] == node), default=0)
+    return {row["node_id"]: row["boot_generation"] for row in rows if subject.includes(row)}
 
 
-async def _missing(addresses: list[Place], node: str, before: int, until_ms: int) -> str:
-    """Wait until the node has restarted and the cluster has settled.
+async def _missing(addresses: list[Place], subject: Subject, before: dict[str, int], until_ms: int) -> str:
+    """Wait until each of the subject's nodes has restarted and the cluster has settled.
 
     Returns an empty string on success, or the reason after a timeout.
     """
     while True:
         data = await overview_data(addresses)
-        newer = any(row["node_id"] == node and row["boot_generation"] > before for row in data.get("nodes", []))
+        rows = [row for row in data.get("nodes", []) if row["node_id"] in before or subject.includes(row)]
+        newer = bool(rows) and all(row["boot_generation"] > before.get(row["node_id"], 0) for row in rows)
         if newer and data["settled"]:
             return ""
         if time.time() * 1000 >= until_ms:
-            return f"{node} is back, but the cluster is {data['state']}" if newer else f"{node} was not restarted"
+            return f"{subject} is back, but the cluster is {data['state']}" if newer else f"{subject} was not restarted"
         await asyncio.sleep(LOOK_EVERY_S)
 
 
-def _told(row: dict[str, Any], *, dry_run: bool) -> str:
-    node = row["node"]
+def _told(subject: Subject, row: dict[str, Any], *, dry_run: bool) -> str:
     if dry_run:
-        return f"no blockers: every shard stays available without {node}"
-    if row["maintenance"] is None or row["maintenance"]["node_id"] != node:
-        return f"{node} may lead again" if row["changed"] else f"{node} was not under maintenance"
+        return f"no blockers: every shard stays available without {subject}"
+    if row["maintenance"] is None or not subject.fields.items() <= row["maintenance"].items():
+        return f"{subject} may lead again" if row["changed"] else f"{subject} was not under maintenance"
     left_ms = max(0, row["maintenance"]["until_ms"] - time.time() * 1000)
-    back = f"when it is back: moot node maintenance {node} --end"
-    return f"{node} leads nothing and may be stopped, for {duration(left_ms)}\n{back}"
+    back = f"when it is back: moot node maintenance {subject.argument} --end"
+    return f"{subject} leads nothing and may be stopped, for {duration(left_ms)}\n{back}"

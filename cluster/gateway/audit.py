@@ -47,6 +47,7 @@ TARGETS: Final = (
     "source",
     "shard_id",
     "node_id",
+    "host",
     "standing",
     "from_node",
     "to_node",

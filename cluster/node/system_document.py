@@ -27,6 +27,7 @@ from cluster.errors import (
     Transferring,
     Unavailable,
     UnknownDocument,
+    UnknownNode,
 )
 from cluster.ids import Principal
 from cluster.rewording import reworded
@@ -36,7 +37,7 @@ from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
-from cluster.shardmap.nodes import RegisteredNode
+from cluster.shardmap.nodes import Nodes, RegisteredNode
 
 COMMAND_TIMEOUT_MS = 10_000.0
 COMMAND_ATTEMPTS_MAX = 40
@@ -75,10 +76,22 @@ class SystemDocumentClient:
 
     def registered_node(self, name: str) -> RegisteredNode:
         """Look up a node, even a removed one. Raises UnknownNode, or Unavailable if the registry does not exist yet."""
+        return registry.get(self._registry(), name)
+
+    def nodes_on(self, host: str) -> Nodes:
+        """Return the members with this `host` label, or else the removed nodes with it. Raises like `registered_node`."""
+        nodes = self._registry()
+        found = tuple(each for each in nodes if each.host_label == host)
+        if not found:
+            labels = ", ".join(sorted({each.host_label for each in nodes if each.belongs} - {""})) or "none"
+            raise UnknownNode(f"no node has the host label {host!r}; labels in use: {labels}")
+        return tuple(each for each in found if each.belongs) or found
+
+    def _registry(self) -> Nodes:
         nodes = self._core.metadata.current.nodes
         if not nodes:
             raise Unavailable("this cluster is still bootstrapping", retry_after_ms=500)
-        return registry.get(nodes, name)
+        return nodes
 
     async def send(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:
         """Send a message with retries, and return the response. Raises ClusterError."""

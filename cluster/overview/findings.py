@@ -293,20 +293,28 @@ def _held_alarms(data: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _nodes(data: dict[str, Any]) -> Iterator[Finding]:
-    worked_on = (data["maintenance"] or {}).get("node_id")
     silent = set(data["unreachable"])
     hanging = {peer for told in data["recent_work"] for peer in told["peers_hanging"]}
     for row in data["nodes"]:
         name = row["node_id"]
         if row["state"] != "alive" or row["gateway_address"] in silent:
             silent.discard(row["gateway_address"])
-            yield _unheard(row) if _is_unheard(row, data) else _away(row, worked_on == name, name in hanging)
+            yield (
+                _unheard(row)
+                if _is_unheard(row, data)
+                else _away(row, _is_maintained(row, data["maintenance"] or {}), name in hanging)
+            )
             continue
         yield from _vitals(name, row)
         if abs(row["clock_ahead_ms"] or 0) > CLOCK_OFF_MS_MAX:
             yield _finding("warning", "clock", _clock(row), "set it (chrony, timedatectl); at 2 s it gives up leadership")
     for address in sorted(silent):
         yield _finding("error", "node", f"{address} does not answer", "check the address against moot nodes")
+
+
+def _is_maintained(row: dict[str, Any], maintenance: dict[str, Any]) -> bool:
+    host = maintenance.get("host")
+    return bool(row["labels"].get("host") == host if host else row["node_id"] == maintenance.get("node_id"))
 
 
 def _is_unheard(row: dict[str, Any], data: dict[str, Any]) -> bool:
@@ -382,9 +390,11 @@ def _vitals(name: str, row: dict[str, Any]) -> Iterator[Finding]:
 def _maintenance(data: dict[str, Any], now_ms: int) -> Iterator[Finding]:
     worked_on = data["maintenance"]
     if worked_on is not None:
-        name, left_ms = worked_on["node_id"], max(0, worked_on["until_ms"] - now_ms)
+        host, left_ms = worked_on.get("host"), max(0, worked_on["until_ms"] - now_ms)
+        name = f"host {host}" if host else worked_on["node_id"]
+        argument = f"--host {host}" if host else name
         text = f"{name} is under maintenance for {duration(left_ms)} more: it leads no shards and its replicas stay in place"
-        yield _finding("note", "maintenance", text, f"moot node maintenance {name} --end")
+        yield _finding("note", "maintenance", text, f"moot node maintenance {argument} --end")
 
 
 def _releases(data: dict[str, Any]) -> Iterator[Finding]:

@@ -24,7 +24,7 @@ NEXT_STEPS: Final = {
     "UNKNOWN_NODE": "moot nodes shows the existing nodes",
     "INVALID_MOVE": "moot shards list shows the placement; moot shards show SHARD shows the changes in progress",
     "UNDER_MAINTENANCE": (
-        "wait, or end the other node's maintenance once that node is running again: moot node maintenance NODE --end"
+        "wait, or end that maintenance once its nodes are running again: moot node maintenance [--host] NODE --end"
     ),
     "NODE_DOWN": "check moot status; if the node only appears to be down, pass --force",
     "NODE_ALIVE": (

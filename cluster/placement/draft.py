@@ -20,7 +20,7 @@ from cluster.placement.clocks import worse_clocks
 from cluster.placement.plan import NEVER, Cause, Explanation, Move, Order, PlannedSplit, State, Transfer
 from cluster.placement.rules import PlacementRules
 from cluster.placement.view import ClusterView, Liveness, NodeView, Place, ShardReport
-from cluster.shardmap.nodes import Standing
+from cluster.shardmap.nodes import Standing, covers
 
 Crowding = tuple[int, int]
 """A co-location score: the number of voter pairs in the same zone, and the number on the same host. Lower is better.
@@ -159,12 +159,12 @@ class Draft:
             self._receiving[learner] += 1
             self._sending[report.place.leader] += 1
 
-    def _under_maintenance(self) -> NodeId | None:
+    def _under_maintenance(self) -> set[NodeId]:
         settings = self.view.settings
-        node = settings.maintained(self.view.wall_ms)
-        if node is not None:
+        holder = settings.maintained(self.view.wall_ms)
+        if holder is not None:
             self.look_again(self.now_ms + settings.maintenance_until_ms - self.view.wall_ms)
-        return node
+        return {node for node, view in self.view.nodes.items() if covers(holder, node, view.host)}
 
     # -- nodes -------------------------------------------------------------------------------------------------------
 
@@ -176,12 +176,12 @@ class Draft:
             and view.standing is Standing.ACTIVE
             and view.liveness is Liveness.ALIVE
             and not view.full
-            and node != self._maintained
+            and node not in self._maintained
         )
 
     def maintained(self, node: NodeId) -> bool:
         """Return whether a node is under maintenance, in which case it should not lead and its replicas are not rebuilt."""
-        return node == self._maintained
+        return node in self._maintained
 
     def away(self, node: NodeId) -> bool:
         """Return whether a node is considered dead or has left, however recently."""

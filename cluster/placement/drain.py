@@ -1,4 +1,4 @@
-"""Finds the shards that block draining or decommissioning a node, with the reason for each.
+"""Finds the shards that block draining or decommissioning a node or all nodes of a host, with the reason for each.
 
 The check runs before a node's membership state changes, and again to show what remains. It errs on the side of blocking,
 because operators would resort to force to end a decommission that cannot finish.
@@ -10,7 +10,7 @@ nodes.
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 from dataclasses import dataclass
 
 from cluster.ids import NodeId, ShardId
@@ -39,7 +39,7 @@ class Blocker:
 
 @dataclass(frozen=True, slots=True)
 class Others:
-    """The state of the nodes that remain when one node is drained or decommissioned.
+    """The state of the nodes that remain when some are drained or decommissioned.
 
     alive: the responsive nodes.
     able: the subset that may lead shards and receive replicas.
@@ -51,10 +51,10 @@ class Others:
     replication_factor: int
 
 
-def blocks_drain(node: NodeId, shards: Iterable[Shard], others: Others) -> list[Blocker]:
+def blocks_drain(nodes: Set[NodeId], shards: Iterable[Shard], others: Others) -> list[Blocker]:
     """Return the shards that no other node could lead."""
     found = []
-    for shard, stay in _held(node, shards):
+    for shard, stay in _held(nodes, shards):
         if not stay & others.able:
             found.append(
                 Blocker(
@@ -64,12 +64,14 @@ def blocks_drain(node: NodeId, shards: Iterable[Shard], others: Others) -> list[
     return found
 
 
-def blocks_decommission(node: NodeId, shards: Iterable[Shard], others: Others, *, answers: bool) -> list[Blocker]:
-    """Return the shards that would lose their quorum or have too few voters. `answers` is whether the node is alive."""
+def blocks_decommission(
+    nodes: Set[NodeId], shards: Iterable[Shard], others: Others, *, answering: Set[NodeId]
+) -> list[Blocker]:
+    """Return the shards that would lose their quorum or have too few voters. `answering` has the live ones of `nodes`."""
     found = []
-    for shard, stay in _held(node, shards):
-        voters = len(stay) + 1
-        living = len(stay & others.alive) + (1 if answers else 0)
+    for shard, stay in _held(nodes, shards):
+        voters = len(shard.replicas)
+        living = len(stay & others.alive) + sum(place.node in answering for place in shard.replicas)
         wanted = min(others.replication_factor, voters)
         spare = others.able - stay
         if living < voters // 2 + 1:
@@ -84,12 +86,12 @@ def blocks_decommission(node: NodeId, shards: Iterable[Shard], others: Others, *
     return found
 
 
-def _held(node: NodeId, shards: Iterable[Shard]) -> list[tuple[Shard, frozenset[NodeId]]]:
-    """The shards with a voter on the node, each with the nodes of its other voters."""
+def _held(nodes: Set[NodeId], shards: Iterable[Shard]) -> list[tuple[Shard, frozenset[NodeId]]]:
+    """The shards with a voter on one of the nodes, each with the nodes of its other voters."""
     return [
-        (shard, frozenset(place.node for place in shard.replicas if place.node != node))
+        (shard, frozenset(place.node for place in shard.replicas if place.node not in nodes))
         for shard in sorted(shards, key=lambda shard: shard.shard)
-        if shard.replica_on(node) is not None
+        if any(place.node in nodes for place in shard.replicas)
     ]
 
 

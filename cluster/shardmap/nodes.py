@@ -83,8 +83,8 @@ class PlacementSettings(Struct, frozen=True, array_like=True):
     frozen: whether the placement controller must not move any replica or leadership.
     frozen_shards: the shards that it must not move.
     replication_factor: the target number of voters per shard.
-    maintenance: the one node under maintenance, or empty. Its replicas are not rebuilt elsewhere until `maintenance_until_ms`
-        (Unix milliseconds).
+    maintenance: the holder of the maintenance lock: one node, one host (see `HOST_PREFIX`), or empty. Its replicas are not
+        rebuilt elsewhere until `maintenance_until_ms` (Unix milliseconds).
     """
 
     frozen: bool = False
@@ -93,12 +93,12 @@ class PlacementSettings(Struct, frozen=True, array_like=True):
     maintenance: str = ""
     maintenance_until_ms: int = 0
 
-    def maintained(self, wall_ms: int) -> NodeId | None:
-        """Return the node that is under maintenance at `wall_ms` (Unix milliseconds), if any."""
-        return NodeId(self.maintenance) if self.maintenance and wall_ms < self.maintenance_until_ms else None
+    def maintained(self, wall_ms: int) -> str | None:
+        """Return the holder of the maintenance lock at `wall_ms` (Unix milliseconds), if any."""
+        return self.maintenance if self.maintenance and wall_ms < self.maintenance_until_ms else None
 
     def check_maintenance(self, node: str, wall_ms: int) -> None:
-        """Raise UnderMaintenance if another node is under maintenance, because two nodes down could break a shard's quorum."""
+        """Raise UnderMaintenance if the lock has another holder, because two nodes down could break a shard's quorum."""
         other = self.maintained(wall_ms)
         if other not in (None, node):
             raise UnderMaintenance(
@@ -124,9 +124,16 @@ def get(nodes: Nodes, node: str) -> RegisteredNode:
     return found
 
 
-def not_to_lead(nodes: Nodes, maintained: NodeId | None) -> frozenset[NodeId]:
-    """Return the nodes that must not receive leaderships. `maintained` is the node under maintenance."""
-    return frozenset(each.node for each in nodes if each.standing is not Standing.ACTIVE or each.node == maintained)
+def covers(maintained: str | None, node: str, host: str) -> bool:
+    """Return whether the holder of the maintenance lock is this node or its host."""
+    return maintained in (node, HOST_PREFIX + host)
+
+
+def not_to_lead(nodes: Nodes, maintained: str | None) -> frozenset[NodeId]:
+    """Return the nodes that must not receive leaderships. `maintained` is the holder of the maintenance lock."""
+    return frozenset(
+        each.node for each in nodes if each.standing is not Standing.ACTIVE or covers(maintained, each.node, each.host_label)
+    )
 
 
 def registered(nodes: Nodes, newcomer: RegisteredNode) -> Nodes:

@@ -1240,19 +1240,23 @@ class Maintenance(_message.Message):
 
     NODE_ID_FIELD_NUMBER: _builtins.int
     UNTIL_MS_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node under maintenance."""
     until_ms: _builtins.int
     """The time at which maintenance ends automatically, in Unix milliseconds."""
+    host: _builtins.str
+    """The `host` label of the nodes under maintenance. If it is set, `node_id` is empty."""
     def __init__(
         self,
         *,
         node_id: _builtins.str = ...,
         until_ms: _builtins.int = ...,
+        host: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["node_id", b"node_id", "until_ms", b"until_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "node_id", b"node_id", "until_ms", b"until_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1885,6 +1889,7 @@ class ChangeStandingRequest(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     STANDING_FIELD_NUMBER: _builtins.int
     DRY_RUN_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node to change."""
     standing: Global___NodeStanding.ValueType
@@ -1893,16 +1898,21 @@ class ChangeStandingRequest(_message.Message):
     """
     dry_run: _builtins.bool
     """If true, the call changes nothing and only reports the shards that would block the change."""
+    host: _builtins.str
+    """A `host` label, instead of `node_id`. All nodes with that label are checked together, and then changed one by one. If the
+    call fails, repeat it.
+    """
     def __init__(
         self,
         *,
         node_id: _builtins.str = ...,
         standing: Global___NodeStanding.ValueType = ...,
         dry_run: _builtins.bool = ...,
+        host: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dry_run", b"dry_run", "node_id", b"node_id", "standing", b"standing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dry_run", b"dry_run", "host", b"host", "node_id", b"node_id", "standing", b"standing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1921,6 +1931,7 @@ class ChangeStandingResponse(_message.Message):
     BLOCKERS_FIELD_NUMBER: _builtins.int
     SHARDS_HELD_FIELD_NUMBER: _builtins.int
     SHARDS_LED_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node ID."""
     standing: Global___NodeStanding.ValueType
@@ -1941,6 +1952,12 @@ class ChangeStandingResponse(_message.Message):
     def shards_led(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The shards that the node leads, according to the serving node."""
 
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes that this response describes. For a host, `node_id` is empty, the shards are those of all its nodes, and
+        `standing` is that of the member that is closest to removal.
+        """
+
     def __init__(
         self,
         *,
@@ -1951,10 +1968,11 @@ class ChangeStandingResponse(_message.Message):
         blockers: _abc.Iterable[Global___Blocker] | None = ...,
         shards_held: _abc.Iterable[_builtins.int] | None = ...,
         shards_led: _abc.Iterable[_builtins.int] | None = ...,
+        nodes: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blockers", b"blockers", "changed", b"changed", "node_id", b"node_id", "shards_held", b"shards_held", "shards_led", b"shards_led", "standing", b"standing", "standing_since_ms", b"standing_since_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blockers", b"blockers", "changed", b"changed", "node_id", b"node_id", "nodes", b"nodes", "shards_held", b"shards_held", "shards_led", b"shards_led", "standing", b"standing", "standing_since_ms", b"standing_since_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1969,22 +1987,26 @@ class SetMaintenanceRequest(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     DURATION_MS_FIELD_NUMBER: _builtins.int
     DRY_RUN_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node on which to start or end maintenance."""
     duration_ms: _builtins.int
     """The maximum duration from now, up to one day. 0 ends maintenance."""
     dry_run: _builtins.bool
     """If true, the call changes nothing and only reports the shards that would block the change."""
+    host: _builtins.str
+    """A `host` label, instead of `node_id`. Maintenance then covers all nodes with that label."""
     def __init__(
         self,
         *,
         node_id: _builtins.str = ...,
         duration_ms: _builtins.int = ...,
         dry_run: _builtins.bool = ...,
+        host: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dry_run", b"dry_run", "duration_ms", b"duration_ms", "node_id", b"node_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dry_run", b"dry_run", "duration_ms", b"duration_ms", "host", b"host", "node_id", b"node_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

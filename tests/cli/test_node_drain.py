@@ -102,7 +102,7 @@ async def test_a_lost_answer_ends_the_change_and_not_the_waiting_for_it(node: Sc
     assert (await typed(node, tmp_path, "node", "decommission", "n2")).code == Exit.DONE
     node.answers["ChangeStanding"] = [lost, answer("REMOVED")]
     told = await typed(node, tmp_path, "node", "decommission", "n2")
-    assert "moot node decommission n2 --status" in told.err
+    assert "check before you retry: moot nodes" in told.err
 
 
 @pytest.mark.parametrize("command", ["drain n2", "decommission n2 --cancel", "maintenance n2 --end"])

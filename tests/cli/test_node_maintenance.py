@@ -72,6 +72,20 @@ async def test_a_command_is_run_and_the_maintenance_ends_when_the_node_is_back_a
     assert len(node.asked("ListNodes")) == 3
 
 
+async def test_the_maintenance_of_a_host_ends_when_all_its_nodes_have_restarted(node: ScriptedNode, tmp_path: Path) -> None:
+    taken = {"maintenance": {"host": "n1", "until_ms": 1 << 50}}
+    node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [taken, ENDED], [LEADS_NOTHING]
+    processes(node)
+    row = {"gateway_address": node.address, "state": "NODE_STATE_ALIVE", "labels": {"host": "n1"}}
+    node.answers["ListNodes"] = [
+        {"nodes": [{**row, "node_id": "n1", "boot_generation": one}, {**row, "node_id": "n1.2", "boot_generation": two}]}
+        for one, two in ((5, 1), (6, 1), (6, 2))
+    ]
+    done = await typed(node, tmp_path, "--host", "--", "true")
+    assert (done.code, done.json["host"], len(node.asked("ListNodes"))) == (Exit.DONE, "n1", 3), done.out
+    assert [(each["node_id"], each["host"]) for each in node.asked("SetMaintenance")] == [("", "n1")] * 2
+
+
 async def test_the_maintenance_continues_after_a_failed_command(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["SetMaintenance"], node.answers["ChangeStanding"] = [TAKEN], [LEADS_NOTHING]
     processes(node, 5)

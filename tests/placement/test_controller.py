@@ -255,6 +255,16 @@ def test_a_node_under_maintenance_leads_nothing_and_nothing_is_rebuilt_for_it() 
     assert all("c" not in shard.nodes for shard in cluster.shards.values())
 
 
+def test_the_maintenance_of_a_host_covers_all_its_nodes() -> None:
+    placed = {1: list("ace"), 2: list("bdf")}
+    cluster = Executor(nodes("abcdef", hosts="xxyyzz"), placed, maintenance="host x", maintenance_until_ms=1 << 50)
+    cluster.run(2)
+    assert cluster.leads()[NodeId("a")] == cluster.leads()[NodeId("b")] == 0
+    cluster.kill("a", "b")
+    cluster.run(2 * DEAD_STEPS)
+    assert not cluster.moves["moves"]
+
+
 def replace_settings(cluster: Executor, **changes: object) -> PlacementSettings:
     return msgspec.structs.replace(cluster.settings, **changes)
 

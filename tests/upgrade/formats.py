@@ -85,6 +85,7 @@ _SINCE_4 = {
     "SHARD_SAVED": "0.4.0: older releases neither read nor write it",
     **dict.fromkeys(("CopyQuery", "CopyReply"), "0.4.0: only with log semantics 4"),
     **dict.fromkeys(("AbortQuery", "AbortReply", "DocumentCheckpoint.aborted_ms"), "0.4.0: only with log semantics 4"),
+    **dict.fromkeys(("SetMaintenanceRequest.host", "Maintenance.host"), "0.4.0: used only while no older node is connected"),
     "stuck read": "0.4.0: older releases neither read nor write it",
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),

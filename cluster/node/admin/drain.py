@@ -22,64 +22,87 @@ from cluster.node.membership.membership import NodeStatus
 from cluster.node.system_document import SystemDocumentClient
 from cluster.placement.drain import Blocker, Others, blocks_decommission, blocks_drain
 from cluster.shardmap import nodes as registry
-from cluster.shardmap.nodes import RegisteredNode, Standing
+from cluster.shardmap.nodes import Nodes, Standing
 
 EMPTY_CHECKS_MIN = 3
 """The number of consecutive checks that must find a node empty, because a new replica may not be in the shard map yet."""
 CHECK_EVERY_S = 1.0
 _log = logging.getLogger(__name__)
 _STANDINGS = {f"NODE_STANDING_{each.name}": each for each in Standing}
+_IMPLIED = {(Standing.DECOMMISSIONING, Standing.DRAINING), (Standing.REMOVED, Standing.DECOMMISSIONING)}
+"""The pairs of a current and a requested state for which the request succeeds without a change."""
+
+
+def named_nodes(system_document: SystemDocumentClient, node: str, host: str) -> Nodes:
+    """Return the node that a request names, or the nodes of the host that it names. Raises ClusterError."""
+    if node and host:
+        raise InvalidRequest("specify either a node or a host, not both")
+    return system_document.nodes_on(host) if host else (system_document.registered_node(node),)
+
+
+def check_members(nodes: Nodes) -> None:
+    """Raise NodeRemoved if one of these nodes was removed."""
+    for each in nodes:
+        if not each.belongs:
+            raise NodeRemoved(f"node {each.node} was permanently removed from the cluster", node=each.node)
 
 
 async def change_standing(core: NodeCore, nodes: list[NodeStatus], system_document: SystemDocumentClient, request: Row) -> Row:
-    """AdminService.ChangeStanding: change a node's membership state unless that is blocked, and report its remaining shards.
+    """AdminService.ChangeStanding: change the state of a node or host unless that is blocked, and report its remaining shards.
 
-    Raises ClusterError.
+    The nodes of a host are checked together but changed one by one, so an interrupted call must be repeated. Raises
+    ClusterError.
     """
     name = request["node_id"]
     standing = _STANDINGS.get(request["standing"])
-    metadata = core.metadata.current
-    node = system_document.registered_node(name)
-    decommissioned = not node.belongs and standing is Standing.DECOMMISSIONING
-    leaving = node.standing is Standing.DECOMMISSIONING and standing is Standing.DRAINING  # implies draining
-    if standing is None or leaving or decommissioned:  # repeating a completed decommission succeeds
-        return _standing_row(core, node, [], changed=False)
-    if not node.belongs:
-        raise NodeRemoved(f"node {name} was permanently removed from the cluster", node=name)
+    named = named_nodes(system_document, name, request.get("host", ""))
+    pending = tuple(each for each in named if (each.standing, standing) not in _IMPLIED)
+    if standing is None or not pending:
+        return _standing_row(core, name, named, [], changed=False)
+    check_members(pending)
     if standing is Standing.REMOVED and not request["dry_run"]:
-        raise InvalidRequest(f"a node cannot be removed directly; decommission it with: moot node decommission {name}")
-    blockers = _blockers(core, nodes, node, standing)
+        raise InvalidRequest(f"a node cannot be removed directly; decommission it with: moot node decommission {named[0].node}")
+    blockers = _blockers(core, nodes, named, standing)
     if blockers or request["dry_run"]:
-        return _standing_row(core, node, blockers, changed=False)
-    message = {"do": "standing", "node": name, "standing": standing, "expected": metadata.members_epoch}
-    answer = await system_document.decide("node", message)
-    return _standing_row(core, registry.get(core.metadata.current.nodes, name), [], changed=answer["changed"])
+        return _standing_row(core, name, named, blockers, changed=False)
+    epoch, changed = core.metadata.current.members_epoch, False
+    for each in pending:
+        answer = await system_document.decide(
+            "node", {"do": "standing", "node": each.node, "standing": standing, "expected": epoch}
+        )
+        epoch, changed = answer["members_epoch"], changed or answer["changed"]
+    after = tuple(registry.get(core.metadata.current.nodes, each.node) for each in named)
+    return _standing_row(core, name, after, [], changed=changed)
 
 
-def _blockers(core: NodeCore, nodes: list[NodeStatus], node: RegisteredNode, standing: Standing) -> list[Blocker]:
-    if standing is Standing.ACTIVE or standing <= node.standing:
+def _blockers(core: NodeCore, nodes: list[NodeStatus], named: Nodes, standing: Standing) -> list[Blocker]:
+    if all(standing <= each.standing for each in named):
         return []
     metadata = core.metadata.current
     shards = core.router.map.shards
+    leaving = {each.node for each in named}
     alive = {each.node for each in nodes if each.state in (State.ALIVE, State.SUSPECT)}
     active = {each.node for each in metadata.nodes if each.standing is Standing.ACTIVE} & alive
     factor = metadata.placement.replication_factor
-    others = Others(frozenset(alive - {node.node}), frozenset(active - {node.node}), factor)
+    others = Others(frozenset(alive - leaving), frozenset(active - leaving), factor)
     if standing is Standing.DRAINING:
-        return blocks_drain(node.node, shards, others)
-    return blocks_decommission(node.node, shards, others, answers=node.node in alive)
+        return blocks_drain(leaving, shards, others)
+    return blocks_decommission(leaving, shards, others, answering=leaving & alive)
 
 
-def _standing_row(core: NodeCore, node: RegisteredNode, blockers: list[Blocker], *, changed: bool) -> Row:
+def _standing_row(core: NodeCore, name: str, named: Nodes, blockers: list[Blocker], *, changed: bool) -> Row:
     shards = core.router.map.shards
+    names = {each.node for each in named}
+    furthest = max(named, key=lambda each: each.standing)
     return {
-        "node_id": node.node,
-        "standing": f"NODE_STANDING_{node.standing.name}",
-        "standing_since_ms": node.since_ms,
+        "node_id": name,
+        "nodes": sorted(names),
+        "standing": f"NODE_STANDING_{furthest.standing.name}",
+        "standing_since_ms": furthest.since_ms,
         "changed": changed,
         "blockers": [{"shard_id": each.shard, "lack": f"SHARD_LACK_{each.lack.name}", "why": each.why} for each in blockers],
-        "shards_held": sorted(shard.shard for shard in shards if shard.replica_on(node.node) is not None),
-        "shards_led": sorted(shard.shard for shard in shards if core.routes.leader(shard.shard) == node.node),
+        "shards_held": sorted(shard.shard for shard in shards if any(place.node in names for place in shard.replicas)),
+        "shards_led": sorted(shard.shard for shard in shards if core.routes.leader(shard.shard) in names),
     }
 
 

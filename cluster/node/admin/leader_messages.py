@@ -127,18 +127,20 @@ class FindMiddleResponse(Struct, frozen=True):
 
 
 class SetMaintenanceRequest(Struct, frozen=True):
-    """A request to start or end a node's maintenance. A `duration_ms` of 0 ends it."""
+    """A request to start or end the maintenance of a node or host. A `duration_ms` of 0 ends it."""
 
     node_id: str = ""
     duration_ms: int = 0
     dry_run: bool = False
+    host: str | UnsetType = UNSET
 
 
 class Maintenance(Struct, frozen=True):
-    """A node in maintenance, and the time at which its maintenance ends."""
+    """A node or host in maintenance, and the time at which its maintenance ends."""
 
     node_id: str = ""
     until_ms: int = 0
+    host: str | UnsetType = UNSET
 
 
 class Blocker(Struct, frozen=True):

@@ -29,6 +29,7 @@ from cluster.node.membership.membership import NodeStatus
 from cluster.node.resource_usage import MEBIBYTE
 from cluster.placement.tolerance import Tolerance, Voters
 from cluster.raft.messages import Configuration
+from cluster.shardmap.nodes import HOST_PREFIX
 
 LAGGING_SHOWN_MAX = 100
 """The most lagging replicas in one response. If a node stops accepting entries, all of its replicas lag."""
@@ -185,10 +186,14 @@ def _voters_of(configuration: Configuration) -> Voters:
 
 
 def current_maintenance(context: AdminContext) -> Maintenance | None:
-    """Return the node that is currently in maintenance, if any."""
+    """Return the node or host that is currently in maintenance, if any."""
     settings = context.core.metadata.current.placement
-    node = settings.maintained(context.wall_ms())
-    return None if node is None else Maintenance(node, settings.maintenance_until_ms)
+    holder = settings.maintained(context.wall_ms())
+    if holder is None:
+        return None
+    if holder.startswith(HOST_PREFIX):
+        return Maintenance(until_ms=settings.maintenance_until_ms, host=holder.removeprefix(HOST_PREFIX))
+    return Maintenance(holder, settings.maintenance_until_ms)
 
 
 def resource_usage_row(load: Load | None) -> Row | None:

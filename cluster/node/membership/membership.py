@@ -182,7 +182,7 @@ class Membership:
         """Whether this node should lead no shards."""
         own = registry.find(self.nodes, self._core.node)
         leaves = own is not None and own.standing in (Standing.DRAINING, Standing.DECOMMISSIONING)
-        return leaves or self._maintained == self._core.node
+        return leaves or (own is not None and registry.covers(self._maintained, own.node, own.host_label))
 
     @property
     def nodes_not_to_lead(self) -> frozenset[NodeId]:
@@ -190,7 +190,7 @@ class Membership:
         return registry.not_to_lead(self.nodes, self._maintained)
 
     @property
-    def _maintained(self) -> NodeId | None:
+    def _maintained(self) -> str | None:
         return self._core.metadata.current.placement.maintained(self._clock_ms())
 
     def on_barred(self, node: NodeId) -> None:
