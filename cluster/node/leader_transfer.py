@@ -60,8 +60,13 @@ def best_successor(core: NodeCore, status: ConfigurationStatus, avoided: frozens
     return None if best is None else best.node
 
 
-def start_transfers(core: NodeCore, avoided: frozenset[NodeId], now_ms: float) -> int:
-    """Start transfers, up to the concurrency limit, and return how many are in progress."""
+def start_transfers(
+    core: NodeCore, avoided: frozenset[NodeId], now_ms: float, last_resort: frozenset[NodeId] = frozenset()
+) -> int:
+    """Start transfers, up to the concurrency limit, and return how many are in progress.
+
+    last_resort: the nodes that get a shard only if no other voter is eligible.
+    """
     in_progress = 0
     for shard in shards_led(core):
         status = core.changes.status(shard)
@@ -70,7 +75,7 @@ def start_transfers(core: NodeCore, avoided: frozenset[NodeId], now_ms: float) -
         if status.transferring_to is not None:
             in_progress += 1
             continue
-        to = best_successor(core, status, avoided)
+        to = best_successor(core, status, avoided | last_resort) or best_successor(core, status, avoided)
         if to is not None:
             with contextlib.suppress(ClusterError):  # the shard's leader or configuration is changing
                 core.changes.transfer(shard, to, now_ms)
@@ -82,7 +87,8 @@ async def transfer_all(loop: CoreRunner, avoided: frozenset[NodeId], clock: Cloc
     """Transfer every leadership that can be transferred, for at most STOPPING_MS_MAX. clock: the node core's clock, in ms."""
     began_ms = clock()
     before = len(shards_led(loop.core))
-    while clock() - began_ms < STOPPING_MS_MAX and start_transfers(loop.core, avoided, clock()):
+    siblings = _on_same_host(loop.core)  # they are probably stopping too
+    while clock() - began_ms < STOPPING_MS_MAX and start_transfers(loop.core, avoided, clock(), siblings):
         loop.wake()
         await asyncio.sleep(POLL_MS / 1000)
     if before:
@@ -91,6 +97,11 @@ async def transfer_all(loop: CoreRunner, avoided: frozenset[NodeId], clock: Cloc
             "transferred leadership of %(shards)d of %(of)d shards in %(took_ms).0f ms",
             log_event("leaderships_handed_over", shards=before - left, of=before, took_ms=clock() - began_ms),
         )
+
+
+def _on_same_host(core: NodeCore) -> frozenset[NodeId]:
+    hosts = {each.node: each.host_label for each in core.metadata.current.nodes if each.host_label}
+    return frozenset(node for node, host in hosts.items() if host == hosts.get(core.node))
 
 
 async def keep_drained(
