@@ -58,7 +58,7 @@ def _archive(archive: dict[str, Any]) -> str:
 
 def _tolerance(data: dict[str, Any]) -> str:
     if data["shards_without_quorum"]:
-        return f"{numbers(data['shards_without_quorum'][:1])} without quorum"
+        return f"{numbers(data['shards_without_quorum'])} without quorum"
     count = data["failures_tolerated"]
     return f"survives {counted(count, 'more failure') if count else 'no more failures'}"
 
@@ -110,7 +110,9 @@ def _domains_table(rows: list[dict[str, Any]]) -> RenderableType:
         else:
             count = row["failures_tolerated"]
             some = f"; {count} of its nodes may fail" if count else ""
-            meaning = styled(f"{numbers(row['shards_stopped'])} would stop: {row['why']}{some}", "yellow")
+            stopped = row["shards_stopped"]
+            example = f"for shard {stopped[0]}, " if len(stopped) > 1 else ""
+            meaning = styled(f"{numbers(stopped)} would stop: {example}{row['why']}{some}", "yellow")
         shown.add(f"{row['label']} {row['name']}", " ".join(row["nodes"]), meaning)
     return shown
 

@@ -48,7 +48,7 @@ def status(
     The output includes each node's disk, memory and clock, any moving replicas, and the cluster's fault tolerance. "survives 1
     more failure" means that every shard keeps its quorum whichever node fails next. If nodes have zone labels, the effect of
     losing each zone is also shown. "?" marks an unknown value. After startup, the state is "unknown" until all shards have
-    reported.
+    reported. It is "degraded" if the loss of one host would stop a shard although the hosts allow a better placement.
 
     With --wait-healthy, the command waits until the cluster is healthy, every shard is fully replicated, and no replica moves
     are running or pending. `moot shards why` shows what pending moves are waiting for. With --copies 1, one replica per shard

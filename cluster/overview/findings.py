@@ -54,6 +54,7 @@ def findings(data: dict[str, Any], now_ms: int) -> list[Finding]:
     """
     found = [*_nodes(data), *_shards(data), *_peers(data), *_secrets(data), *_time(data), *_archive(data["archive"])]
     found += [
+        *_hosts(data),
         *_expiries(data["expiries"], now_ms),
         *[_finding("warning", "divergence", *each) for each in divergences.warnings(data.get("divergences", ()), now_ms)],
         *_exposures(data.get("exposures", [])),
@@ -115,6 +116,17 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding("error", "halted", text_of(row), remedy_of(row))
     for told in frozen_warnings(data.get("frozen", ())):
         yield _finding("warning", "frozen", *told)
+
+
+def _hosts(data: dict[str, Any]) -> Iterator[Finding]:
+    """Report shards that the loss of one host would stop, although the hosts allow a better placement."""
+    for row in data.get("failure_domains", ()):
+        if shards := row["shards_misplaced"]:
+            # An error would block a rolling upgrade, in which older nodes lack the default label and may not repair this.
+            is_upgrading = len({node["version"] for node in data["nodes"]} - {None}) > 1
+            text = f"{numbers(shards)} would not survive the loss of host {row['name']}, although there are enough hosts"
+            remedy = "wait for the replicas to move (moot shards why), or move them yourself: moot shards move"
+            yield _finding("warning" if is_upgrading else "error", "hosts", text, remedy)
 
 
 def _without_leader(data: dict[str, Any]) -> str:
@@ -455,6 +467,7 @@ def _rest(rows: list[dict[str, Any]]) -> str:
     counts: dict[str, int] = {}
     for row in rows:
         counts[row["state"]] = counts.get(row["state"], 0) + 1
-    told = next(iter(counts)) if len(counts) == 1 else ", ".join(f"{count} {name}" for name, count in counts.items())
+    states = ", ".join(f"{count} {name}" for name, count in counts.items())
+    told = f" {rows[0]['state']}" if len(counts) == 1 else f": {states}"
     first = f": {rows[0]['why']}" if len({row["why"] for row in rows}) == 1 else ""
-    return f"{numbers([row['shard'] for row in rows])} {told}{first}"
+    return f"{numbers([row['shard'] for row in rows])}{told}{first}"

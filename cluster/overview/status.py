@@ -15,6 +15,7 @@ from cluster.overview.next_steps import next_step
 from cluster.overview.releases import release_heard, release_of
 from cluster.overview.rows import row_of, value_of
 from cluster.overview.slowness import slowness_row
+from cluster.overview.words import natural_order
 from cluster.v1 import admin_pb2
 
 QUICK_S: Final = 2.0
@@ -102,6 +103,7 @@ async def overview_data(
     heard = [*answers.values(), *[answer for answer in more if not isinstance(answer, ClusterError)]]
     by_node = {answer[0].node_id: answer for answer in heard}
     rows = [_node_row(node, by_node.get(node.node_id), local) for node in listed]
+    rows.sort(key=lambda row: natural_order(row["node_id"]))
     believed = {row["gateway_address"] for row in rows if row["state"] == "alive"}
     data = {
         "reachable": True,
@@ -116,7 +118,7 @@ async def overview_data(
         # Nodes of release 0.2 do not report the replica count.
         "copies": status.copies if status.copies_wanted else None,
         "copies_wanted": copies_wanted or status.copies_wanted or None,
-        "failure_domains": [row_of(each) | {"may_be_lost": not each.shards_stopped} for each in status.failure_domains],
+        "failure_domains": _domain_rows(status.failure_domains),
         "shards_total": status.shards_total,
         "shards_leaderless": list(status.shards_leaderless),
         "shards_without_quorum": list(status.shards_without_quorum),
@@ -190,6 +192,14 @@ def _node_row(node: Any, answer: Any, local: Processes | None) -> dict[str, Any]
     if local is not None:
         row |= local.process_row(node.node_id)
     return row
+
+
+def _domain_rows(domains: Sequence[Any]) -> list[dict[str, Any]]:
+    """Return the rows for the zones, followed by those for the hosts."""
+    return [
+        row_of(each) | {"nodes": sorted(each.nodes, key=natural_order), "may_be_lost": not each.shards_stopped}
+        for each in sorted(domains, key=lambda each: (each.label == "host", natural_order(each.name)))
+    ]
 
 
 def _archive_row(answers: Sequence[Any]) -> dict[str, Any] | None:

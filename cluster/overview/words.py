@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
@@ -14,6 +15,11 @@ def numbers(shards: Sequence[int]) -> str:
 def listed(shards: Sequence[int]) -> str:
     """Format up to twelve shard IDs."""
     return ", ".join(map(str, shards[:12])) + (f" and {len(shards) - 12} more" if len(shards) > 12 else "")
+
+
+def natural_order(name: str) -> list[str | int]:
+    """Return a sort key that compares numbers by value, so that n2 precedes n10."""
+    return [int(part) if place % 2 else part for place, part in enumerate(re.split(r"([0-9]+)", name))]
 
 
 def size(count: int) -> str:

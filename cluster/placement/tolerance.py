@@ -9,13 +9,16 @@ The results are exact. Each distinct set is evaluated once, and thousands of sha
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Hashable, Iterable, Mapping, Set
 from dataclasses import dataclass
 
-from cluster.ids import NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 
 Voters = tuple[frozenset[NodeId], ...]
 """The nodes of a shard's voters. In joint consensus, a second set holds those of the old voters."""
+TOLERANT_VOTERS_MIN = 3
+"""The fewest voters that survive a failure. The system shard has that many even if the replication factor is lower."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +83,24 @@ class Tolerance:
                 nodes.setdefault(place, []).append(node)
         return [self._loss(place, tuple(there)) for place, there in sorted(nodes.items())]
 
+    def misplaced(self, hosts: Mapping[NodeId, Hashable], able: Set[NodeId], factor: int) -> dict[Hashable, set[ShardId]]:
+        """Return, by host, the shards that depend on it for their majority although another placement would depend on none.
+
+        hosts: the host of each node. Any other node has a host of its own.
+        able: the nodes that may receive replicas.
+        factor: the replication factor.
+        """
+        found: dict[Hashable, set[ShardId]] = {}
+        for voters, shards in self._shards.items():
+            for each in voters:
+                counts = Counter(hosts.get(node, node) for node in each)
+                for host in [host for host, count in counts.items() if count > 1 and 2 * count >= len(each)]:
+                    room = Counter(hosts.get(node, node) for node in each | able).values()
+                    data, system = _can_separate(factor, room), _can_separate(max(factor, TOLERANT_VOTERS_MIN), room)
+                    if avoidable := [shard for shard in shards if (system if shard == SYSTEM_SHARD else data)]:
+                        found.setdefault(host, set()).update(avoidable)
+        return found
+
     def _loss(self, place: str, nodes: tuple[NodeId, ...]) -> Loss:
         there = self._alive.intersection(nodes)
         sets = {each for voters in self._shards if self._spare(voters) >= 0 for each in voters}
@@ -94,6 +115,11 @@ class Tolerance:
 def _spare(voters: frozenset[NodeId], alive: frozenset[NodeId]) -> int:
     """Return how many more of these voters can fail. The result is negative if they already have no majority."""
     return len(voters & alive) - (len(voters) // 2 + 1)
+
+
+def _can_separate(voters: int, room: Iterable[int]) -> bool:
+    """Return whether hosts with these numbers of nodes can hold that many voters, each host fewer than half."""
+    return sum(min(nodes, (voters - 1) // 2) for nodes in room) >= voters
 
 
 def _why(voters: frozenset[NodeId], alive: frozenset[NodeId], gone: frozenset[NodeId]) -> str:

@@ -1196,6 +1196,7 @@ class FailureDomain(_message.Message):
     FAILURES_TOLERATED_FIELD_NUMBER: _builtins.int
     SHARDS_STOPPED_FIELD_NUMBER: _builtins.int
     WHY_FIELD_NUMBER: _builtins.int
+    SHARDS_MISPLACED_FIELD_NUMBER: _builtins.int
     label: _builtins.str
     """The label that the nodes share: `zone` or `host`."""
     name: _builtins.str
@@ -1214,6 +1215,12 @@ class FailureDomain(_message.Message):
     def shards_stopped(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The shards that would lose their quorum if the whole domain failed."""
 
+    @_builtins.property
+    def shards_misplaced(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """For a host, the shards that have at least half of their voters on it, although the available nodes allow a placement that
+        survives the loss of any one host.
+        """
+
     def __init__(
         self,
         *,
@@ -1223,10 +1230,11 @@ class FailureDomain(_message.Message):
         failures_tolerated: _builtins.int = ...,
         shards_stopped: _abc.Iterable[_builtins.int] | None = ...,
         why: _builtins.str = ...,
+        shards_misplaced: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["failures_tolerated", b"failures_tolerated", "label", b"label", "name", b"name", "nodes", b"nodes", "shards_stopped", b"shards_stopped", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["failures_tolerated", b"failures_tolerated", "label", b"label", "name", b"name", "nodes", b"nodes", "shards_misplaced", b"shards_misplaced", "shards_stopped", b"shards_stopped", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

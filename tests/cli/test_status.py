@@ -246,6 +246,27 @@ async def test_a_zone_whose_loss_would_stop_shards_names_them(tmp_path: Path) ->
         assert [(each["may_be_lost"], each["shards_stopped"]) for each in domains] == [(False, [3]), (True, [])]
 
 
+@pytest.mark.parametrize(("misplaced", "code"), [([0], Exit.NO), ([], Exit.DONE)])
+async def test_a_needless_dependence_on_one_host_is_not_healthy(tmp_path: Path, misplaced: list[int], code: Exit) -> None:
+    async with scripted("n1") as nodes:
+        well(nodes, failure_domains=[{"label": "host", "name": "c", "shards_stopped": [0], "shards_misplaced": misplaced}])
+        found = await typed(nodes, tmp_path, "--json", "--wait-healthy", "--timeout", "0")
+    assert (found.code, found.json["healthy"]) == (code, not misplaced)
+
+
+async def test_many_nodes_and_shards_are_listed_accurately(tmp_path: Path) -> None:
+    async with scripted("n10", "n2") as nodes:
+        domain = {"label": "host", "name": "c", "shards_stopped": [0, 1], "why": "2 of its 4 voters"}
+        well(nodes, shards_without_quorum=[8, 16], failure_domains=[domain])
+        shards = [{"shard_id": 3, "state": "waiting", "why": "one"}, {"shard_id": 4, "state": "unknown", "why": "two"}]
+        nodes[0].answers["ExplainPlacement"] = [{**SETTLED, "shards": shards}]
+        text = " ".join((await typed(nodes, tmp_path)).out.split())
+    assert "shards 8, 16 without quorum" in text
+    assert "shards 3, 4: 1 waiting, 1 unknown" in text
+    assert "shards 0, 1 would stop: for shard 0, 2 of its 4 voters" in text
+    assert text.index("n2 ") < text.index("n10 ")
+
+
 async def test_releases_are_told_apart_during_an_upgrade(tmp_path: Path) -> None:
     """Nodes of 0.2.0 say that they are 0.1.0, but only they know GetCounters."""
     async with scripted("n1", "n2", "n3", "n4", "n5", "n6") as nodes:

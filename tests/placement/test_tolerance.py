@@ -101,3 +101,23 @@ def test_ten_thousand_shards_cost_as_much_as_their_different_sets_of_nodes(monke
         return len(looked_at)
 
     assert looks(10_000) == looks(30)
+
+
+@pytest.mark.parametrize(
+    ("shard", "placed", "able", "factor", "blamed"),
+    [
+        (1, "ace", "abcdef", 3, ""),
+        (1, "abc", "abcdef", 3, "x"),
+        (1, "abc", "abcd", 3, ""),
+        (1, "abc", "g", 3, "x"),
+        (1, "a", "abcdef", 1, ""),
+        (0, "acef", "", 3, "z"),
+        (0, "abcd", "e", 1, "xy"),
+        (0, "abcde", "abcdef", 3, ""),
+    ],
+)
+def test_a_shard_is_misplaced_only_if_the_hosts_allow_better(
+    shard: int, placed: str, able: str, factor: int, blamed: str
+) -> None:
+    tolerance, hosts = Tolerance([(ShardId(shard), voters(placed))], NODES), dict(zip(NODES, "xxyyzz", strict=True))
+    assert tolerance.misplaced(hosts, set(map(NodeId, able)), factor) == {host: {shard} for host in blamed}

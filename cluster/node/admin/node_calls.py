@@ -46,6 +46,7 @@ ADDED: Final = {
         "archive.files_to_fetch": 2,
         "python_version": 3,
         "voters_missing": 3,
+        "failure_domains.shards_misplaced": 3,
         "maintenance.host": 3,
         "archive.archive_id": 3,
         "archive.unidentified": 3,

@@ -29,7 +29,7 @@ from cluster.node.membership.membership import NodeStatus
 from cluster.node.resource_usage import MEBIBYTE
 from cluster.placement.tolerance import Tolerance, Voters
 from cluster.raft.messages import Configuration
-from cluster.shardmap.nodes import HOST_PREFIX
+from cluster.shardmap.nodes import HOST_PREFIX, not_to_lead
 
 LAGGING_SHOWN_MAX = 100
 """The most lagging replicas in one response. If a node stops accepting entries, all of its replicas lag."""
@@ -78,7 +78,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
         "copies_wanted": core.metadata.current.placement.replication_factor,
-        "failure_domains": _failure_domains(nodes, tolerance),
+        "failure_domains": _failure_domains(nodes, tolerance, _misplaced(context, alive, tolerance)),
         "shard_map_version": core.router.map.version,
         "healthy": served and not lagging and not problems,
         "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
@@ -253,12 +253,24 @@ def _secrets_status(context: AdminContext) -> Row | None:
     return {**told, "theft": wanted.safe_from > 0, "stolen": number < wanted.safe_from}
 
 
-def _failure_domains(nodes: list[NodeStatus], tolerance: Tolerance) -> list[Row]:
-    """Return the impact of losing each zone and host. Single-node hosts are omitted, because they are equivalent to a node."""
+def _misplaced(context: AdminContext, alive: set[NodeId], tolerance: Tolerance) -> dict[str, set[ShardId]]:
+    """Return, by label, the shards that needlessly depend on one host. As in placement, a host belongs to one zone."""
+    nodes, settings = context.core.metadata.current.nodes, context.core.metadata.current.placement
+    hosts = {each.node: (each.zone, each.host_label) for each in nodes if each.host_label}
+    able = alive.intersection(each.node for each in nodes) - not_to_lead(nodes, settings.maintained(context.wall_ms()))
+    by_host = tolerance.misplaced(hosts, able, settings.replication_factor)
+    by_label: dict[str, set[ShardId]] = {}
+    for zone, label in set(hosts.values()):
+        by_label.setdefault(label, set()).update(by_host.get((zone, label), ()))
+    return by_label
+
+
+def _failure_domains(nodes: list[NodeStatus], tolerance: Tolerance, misplaced: Mapping[str, set[ShardId]]) -> list[Row]:
+    """Return the impact of losing each zone and host, except where it is obvious: a host with one node, or with all."""
     hosts = Counter([node.tags.host for node in nodes])
     labels = {
         "zone": {node.node: node.tags.zone for node in nodes},
-        "host": {node.node: node.tags.host if hosts[node.tags.host] > 1 else "" for node in nodes},
+        "host": {node.node: node.tags.host if 1 < hosts[node.tags.host] < len(nodes) else "" for node in nodes},
     }
     return [
         {
@@ -268,6 +280,7 @@ def _failure_domains(nodes: list[NodeStatus], tolerance: Tolerance) -> list[Row]
             "failures_tolerated": loss.failures_tolerated,
             "shards_stopped": loss.stops,
             "why": loss.why,
+            "shards_misplaced": sorted(misplaced.get(loss.place, ())) if label == "host" else [],
         }
         for label, places in labels.items()
         for loss in tolerance.places(places)

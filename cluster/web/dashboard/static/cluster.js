@@ -132,7 +132,7 @@ function showNodes() {
   put(byId("domains"), status.failure_domains, () => (status.failure_domains.length === 0 ? [] : table("Failure domains", [
     ["failure domain", (row) => `${row.label} ${row.name}`],
     ["nodes", (row) => row.nodes.join(" ")],
-    ["impact of its loss", (row) => (row.may_be_lost ? state("all shards stay available") : make("span", {}, state("warning"), ` ${plural(row.shards_stopped.length, "shard")} would become unavailable: ${row.why}`))],
+    ["impact of its loss", (row) => (row.may_be_lost ? state("all shards stay available") : make("span", {}, state("warning"), ` ${plural(row.shards_stopped.length, "shard")} would become unavailable: for shard ${row.shards_stopped[0]}, ${row.why}`))],
   ], status.failure_domains)));
 }
 
