@@ -349,7 +349,8 @@ class NodeConfig:
         Range(1, SHARDS_MAX),
         "The number of shards with which a new cluster starts. In a small cluster, use one shard per node. More shards than "
         "that are less efficient, because each shard then batches fewer commands into each log entry. The cluster later "
-        "splits large or busy shards automatically. With `processes`, the default is one shard per process.",
+        "splits large or busy shards automatically. With `processes`, the default is one shard per process. Unless this "
+        "is set on all nodes, the cluster also splits shards until it has one for each node.",
         change=NEW_CLUSTER,
         default=SHARDS_DEFAULT,
     )

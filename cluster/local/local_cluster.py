@@ -308,6 +308,7 @@ class LocalCluster:
             peer_port=node.peer_port,
             gossip_port=node.gossip_port,
             http_port=node.http_port,
+            origins={"shard_count": "argument"},  # written even if it equals the default, which would grow with the nodes
             **values,  # type: ignore[arg-type]
         )
         self.directory(node).mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -191,6 +191,8 @@ class Controller:
             draft.look_again(due_ms)
             draft.uneven = yield from balance.is_uneven(draft, shards)
             return
+        if splits.order_growth(draft):
+            return
         measured_ms = self._load_moved_ms + LOAD_PERIODS_MAX * self._rules.split_load_after_ms
         if leaders.balance_load(draft, shards, measured_ms):
             self._load_moved_ms = self._reshaped_ms = draft.now_ms

@@ -24,6 +24,7 @@ class PlacementRules:
     split_load, split_load_after_ms: a shard is split if applying its log uses more than the fraction `split_load` of a CPU core
     for `split_load_after_ms`, and another node can lead one half.
     splits_max: the maximum number of concurrent splits. In a split, each node with a replica copies half of the shard.
+    shard_per_node: whether shards are split until there is one for each node that takes replicas.
     """
 
     dead_after_ms: float = 300_000.0
@@ -40,3 +41,4 @@ class PlacementRules:
     split_load: float = 0.25
     split_load_after_ms: float = 180_000.0
     splits_max: int = 1
+    shard_per_node: bool = False

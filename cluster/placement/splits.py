@@ -1,4 +1,4 @@
-"""Decides which shards to split because they are too large, or too busy for one leader.
+"""Decides which shards to split because they are too large, too busy for one leader, or fewer than the nodes.
 
 Only shards that need no repair and are not moving are split, a few at a time.
 
@@ -21,6 +21,9 @@ from cluster.placement.plan import PlannedSplit, State
 from cluster.placement.rules import PlacementRules
 from cluster.placement.view import Liveness
 from cluster.shard.messages.placement import Weight
+
+WIDE_SHARE = 3 / 4
+"""A range that is split for growth exceeds this fraction of the widest one, so that the ranges stay similar in size."""
 
 
 def relieved_by_split(draft: Draft, shards: list[ShardId]) -> list[ShardId]:
@@ -66,6 +69,28 @@ def order_splits(draft: Draft, stable: list[ShardId], load_due_ms: Mapping[Shard
             room -= 1
             draft.splits.append(PlannedSplit(shard, at, why))
             draft.explain(shard, State.SPLITTING, why)
+
+
+def order_growth(draft: Draft) -> bool:
+    """Halve one of the widest hash ranges if some node has no shard to lead. Returns whether a split was ordered.
+
+    All shards must have reported.
+    """
+    view = draft.view
+    if not draft.rules.shard_per_node or len(view.ranges) >= len(draft.targets) or view.splits or draft.splits:
+        return False
+    ranges = [each for each in view.ranges if each.shard not in view.settings.frozen_shards]
+    widest = max((each.end - each.start for each in ranges), default=0)
+    for each in ranges:
+        report = draft.known[each.shard]
+        is_wide = each.end - each.start > max(1, WIDE_SHARE * widest)
+        is_idle = report.stable and each.shard not in draft.explained
+        if is_wide and is_idle and all(map(draft.takes_replicas, report.voters)):
+            why = f"the cluster has fewer shards than its {len(draft.targets)} nodes"
+            draft.splits.append(PlannedSplit(each.shard, (each.start + each.end) // 2, why))
+            draft.explain(each.shard, State.SPLITTING, why)
+            return True
+    return False
 
 
 def _needed_split(draft: Draft, shard: ShardId, *, for_load: bool) -> tuple[float, int, str] | None:

@@ -14,7 +14,7 @@ from cluster.ids import NodeId, ShardId, Term
 from cluster.placement.clocks import CLOCK_OFF_MS_MAX
 from cluster.placement.move import ConfigurationStatus
 from cluster.shard.messages.placement import Weight
-from cluster.shardmap.map import Split
+from cluster.shardmap.map import Shard, Split
 from cluster.shardmap.nodes import PlacementSettings, Standing
 
 
@@ -131,6 +131,7 @@ class ClusterView:
     shards: all shards in the map, with None for those without a report.
     unheard: for each node that has reported, the nodes that it cannot reach and since when.
     splits: the planned splits.
+    ranges: the map's entries for the shards that own a hash range.
     """
 
     term: Term
@@ -141,3 +142,4 @@ class ClusterView:
     unheard: Mapping[NodeId, Mapping[NodeId, float]]
     settings: PlacementSettings
     splits: tuple[Split, ...] = ()
+    ranges: tuple[Shard, ...] = ()

@@ -13,7 +13,8 @@ from cluster.placement.controller import Controller
 from cluster.placement.plan import State
 from cluster.placement.view import Liveness
 from cluster.shard.messages.placement import Weight
-from tests.placement.executor import RULES, Executor, nodes
+from cluster.shardmap.map import Shard
+from tests.placement.executor import RULES, Executor, made, nodes
 from tests.seeds import share, tiered
 
 END = 1 << 32
@@ -244,3 +245,21 @@ def test_a_transfer_for_load_that_has_to_wait_is_made_without_further_news() -> 
     cluster.shards[ShardId(1)].weight = cluster.shards[ShardId(4)].weight = half
     cluster.settle()
     assert cluster.shards[ShardId(1)].leader != cluster.shards[ShardId(4)].leader
+
+
+@pytest.mark.parametrize(
+    ("names", "enabled", "held", "expected"),
+    [("abcd", True, "", [(3, 3 * END // 4)]), ("abc", True, "", []), ("abcd", False, "", []), ("abcd", True, "moving", [])],
+)
+def test_the_widest_shard_is_halved_while_nodes_outnumber_shards(
+    names: str, enabled: bool, held: str, expected: list[tuple[int, int]]
+) -> None:
+    cluster = Executor(nodes(names), {1: list("abc"), 2: list("bca"), 3: list("cab")})
+    cluster.shards[ShardId(3)].held = held
+    edges = (0, HALF // 2, HALF, END)
+    view = replace(
+        cluster.view(), ranges=tuple(Shard(shard, edges[shard - 1], edges[shard], 1, ()) for shard in cluster.shards)
+    )
+    controller = Controller(replace(RULES, shard_per_node=enabled))
+    assert not made(controller.plan(view, 0)).splits, "a split cannot be undone, so the nodes must be stable first"
+    assert [(each.shard, each.at) for each in made(controller.plan(view, RULES.balance_after_ms)).splits] == expected

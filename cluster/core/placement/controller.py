@@ -196,6 +196,7 @@ class ControllerRunner:
             unheard={node: reporter.unheard for node, reporter in self._reporters.items()},
             settings=self._metadata.current.placement,
             splits=shard_map.state.splits,
+            ranges=shard_map.shards[1:],
         )
         for shard in shard_map.shards:
             shards[shard.shard] = _report_on(shard, told.get(shard.shard))
