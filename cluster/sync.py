@@ -78,6 +78,7 @@ def connect(
     refusals: Iterable[type[Exception]] = (),
     clock_ms: Callable[[], int] | None = None,
     in_order: bool = False,
+    near: str = "",
 ) -> Client:
     """Open a session with a cluster: `with connect("host:port", "host:port", principal="alice@acme") as client`.
 
@@ -85,6 +86,8 @@ def connect(
 
     addresses: the gateway addresses. The client connects to one at random and fails over to the others.
     in_order: whether to try the addresses in the given order instead, for clients that prefer certain gateways.
+    near: a document, as `space/key`. The session moves to the node that leads it whenever that node is reachable, which saves a
+    network hop for all documents that the node leads.
     principal: the client's identity in a plain cluster, which does not verify it. A secure cluster requires a token instead.
     token: a token, or a sync or async function that returns one. The function is called again when the token expires.
     ca: the cluster's CA certificate, as PEM text or a file path. If omitted, the gateways need certificates from a public CA.
@@ -98,7 +101,7 @@ def connect(
     list that has the refusal's name, or Refusal if there is none.
     clock_ms: a function that returns the time in Unix milliseconds, for the timestamp in session IDs. The client corrects for
     any difference between this clock and the gateway's.
-    Raises InvalidName for an invalid principal, and ConfigurationInvalid for other invalid arguments. If the session cannot be
+    Raises InvalidName for an invalid name, and ConfigurationInvalid for other invalid arguments. If the session cannot be
     opened, raises Unavailable, HandshakeFailed, ForkedProcess, or an error from the cluster, such as Unauthenticated.
     """
     return Client(
@@ -116,6 +119,7 @@ def connect(
                 refusals=refusals,
                 clock_ms=clock_ms,
                 in_order=in_order,
+                near=near,
             )
         )
     )

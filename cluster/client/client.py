@@ -753,6 +753,8 @@ class connect:
 
     addresses: the gateway addresses. The client connects to one at random and fails over to the others.
     in_order: whether to try the addresses in the given order instead, for clients that prefer certain gateways.
+    near: a document, as `space/key`. The session moves to the node that leads it whenever that node is reachable, which saves a
+    network hop for all documents that the node leads.
     principal: the client's identity in a plain cluster, which does not verify it. A secure cluster requires a token instead.
     token: a token, or a sync or async function that returns one. The function is called again when the token expires.
     ca: the cluster's CA certificate, as PEM text or a file path. If omitted, the gateways need certificates from a public CA.
@@ -766,7 +768,7 @@ class connect:
     list that has the refusal's name, or Refusal if there is none.
     clock_ms: a function that returns the time in Unix milliseconds, for the timestamp in session IDs. The client corrects for
     any difference between this clock and the gateway's.
-    Raises InvalidName for an invalid principal, and ConfigurationInvalid for other invalid arguments. If the session cannot be
+    Raises InvalidName for an invalid name, and ConfigurationInvalid for other invalid arguments. If the session cannot be
     opened, raises Unavailable, HandshakeFailed, ForkedProcess, or an error from the cluster, such as Unauthenticated.
     """
 
@@ -784,7 +786,9 @@ class connect:
         refusals: Iterable[type[Exception]] = (),
         clock_ms: Callable[[], int] | None = None,
         in_order: bool = False,
+        near: str = "",
     ) -> None:
+        self._near = DocumentId.parse(near) if near else None
         if principal:
             Principal.parse(principal)
         saved = None if context is None else Contexts.of_user(os.environ).find(context)
@@ -812,7 +816,9 @@ class connect:
 
     async def __aenter__(self) -> Client:
         addresses, settings, open_timeout_ms = self._addresses, self._settings, self._open_timeout_ms
-        own = self._connection = Connection(addresses, self._credentials, settings, open_timeout_ms, self._clock_ms)
+        own = self._connection = Connection(
+            addresses, self._credentials, settings, open_timeout_ms, self._clock_ms, near=self._near
+        )
 
         def session(awake: set[UserConnection], credentials: Credentials) -> UserConnection:
             # Users that do not fit on one connection overflow to the next gateway.

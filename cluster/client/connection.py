@@ -34,6 +34,7 @@ from cluster.client.watch import Arrivals, Watch
 from cluster.errors import Applied, ClusterError, LeaderOutOfReach, OutcomeUnknown, Unavailable
 from cluster.http2.client import Http2Channel
 from cluster.http2.status import RpcError
+from cluster.ids import DocumentId
 from cluster.session.client import ClientSession
 from cluster.session.client_events import (
     Answered,
@@ -77,6 +78,8 @@ class Connection:
     """The driver of one client session, which maintains a stream to a gateway and fails over when the stream breaks.
 
     `start` returns once the first stream is open, and `stop` ends the session.
+
+    near: a document whose leader the session follows.
     """
 
     def __init__(
@@ -87,7 +90,9 @@ class Connection:
         open_timeout_ms: int,
         clock_ms: Callable[[], int],
         lines: Lines | None = None,
+        near: DocumentId | None = None,
     ) -> None:
+        self._near = near
         self._credentials = credentials
         self.lines = lines or Lines(credentials)
         self._open_timeout_ms = open_timeout_ms
@@ -469,7 +474,7 @@ class Connection:
             address = spare or self._next_address(failures)
             self._opened_s = math.inf
             error = await self._converse(address)
-            failures = 0 if (self._loop.time() - self._opened_s) * 1000 >= STABLE_MS else failures + 1
+            failures = 0 if self._is_stable else failures + 1
             is_final = self._credentials.is_final(error) or not (self._was_open or error.retryable)
             if is_final and failures >= self._refusals_max:
                 if not self._tell_start(error):
@@ -482,6 +487,11 @@ class Connection:
             if rounds and not spare:
                 backoff_ms = min(BACKOFF_MIN_MS << min(rounds - 1, 10), BACKOFF_MAX_MS) * (0.5 + self._random.random())
                 await asyncio.sleep(backoff_ms / 1000)
+
+    @property
+    def _is_stable(self) -> bool:
+        """Whether the stream has been open for so long that its end does not count as a failure."""
+        return (self._loop.time() - self._opened_s) * 1000 >= STABLE_MS
 
     def _on_open(self) -> None:
         self._was_open = True
@@ -532,6 +542,8 @@ class Connection:
             hello.open.session = self._session.session
             hello.open.client_name = CLIENT_NAME
             hello.open.takes_runs = True
+            if self._near is not None:
+                hello.open.near.space, hello.open.near.key = self._near
             async with asyncio.timeout(open_timeout_ms / 1000):
                 call = await self._call_over(line, metadata)
                 await call.write(hello)
@@ -627,6 +639,8 @@ class Connection:
             self._step(Received(decode_events(response)))
             if response.HasField("opened"):
                 self.renewal.begin(response.opened)
+            if self._near is not None and response.leader_gateway and self._is_stable:
+                self._redirects.approach(response.leader_gateway, address)
             if response.HasField("goaway"):
                 told = response.goaway
                 if told.reason != BALANCING:

@@ -47,6 +47,16 @@ class Redirects:
             logger.info("%s: %s", here, why)
             self._task = asyncio.ensure_future(self._move(open_to, here))
 
+    def approach(self, leader: str, here: str) -> None:
+        """Start moving to the gateway of a leader. The session stays at `here`, undisturbed, if that is unreachable."""
+        if (self._task is None or self._task.done()) and self._gateways.approach(leader, here, _now_ms()):
+            self._task = asyncio.ensure_future(self._move_if_reachable(leader, here))
+
+    async def _move_if_reachable(self, address: str, here: str) -> None:
+        if await _takes_connections(address):
+            self._gateways.prefer(address)
+            self._leave(here)
+
     async def spare(self) -> str:
         """Return a spare gateway that accepts connections, or an empty string. It is not selected again for a while."""
         spare = self._gateways.spare(_now_ms())

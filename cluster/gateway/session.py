@@ -67,6 +67,7 @@ class Dependencies:
     sites: other origins whose pages may connect, each with the spaces that it may use.
     logins: the identity providers for logins from web pages.
     has_page: returns whether any code version of a space may have public files.
+    leader_gateway: returns the address of the node that leads a space and key, or "" if that is this node or unknown.
     """
 
     cluster_id: str = ""
@@ -75,6 +76,7 @@ class Dependencies:
     sites: Mapping[str, frozenset[str]] = field(default_factory=dict)
     logins: Sequence[LoginProvider] = ()
     has_page: Callable[[str], bool] = lambda space: False
+    leader_gateway: Callable[[str, str], str] = lambda space, key: ""
 
 
 EVENT_OVERHEAD_BYTES: Final = 64

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable
+from functools import partial
 
 from cluster.errors import InvalidRequest
 from cluster.gateway.anonymous_throttle import AnonymousSessionThrottle
@@ -15,6 +17,7 @@ from cluster.gateway.session import MOVING_S, Session, goaway
 from cluster.gateway.stream_token import StreamToken
 from cluster.http2.call import Call
 from cluster.http2.lined_call import LinedCall
+from cluster.ids import check_key, check_space
 from cluster.session.spreading import BALANCING
 from cluster.v1 import documents_pb2 as wire
 
@@ -33,6 +36,8 @@ class GrpcSession(GrpcStream):
         self._reading_done = False
         self._goodbye: wire.SessionResponse | None = None
         """A GoAway that has not been written yet."""
+        self._leader_gateway: Callable[[], str] | None = None
+        """Locates the leader of `Open.near`, if the client has set it."""
         self._renewed = False
         """Whether the client has renewed its token and has not yet been sent the new expiry time."""
         self.since_s = self._loop.time()
@@ -42,8 +47,16 @@ class GrpcSession(GrpcStream):
         """Serve the stream until the client is done. Raises ClusterError to end it with that error's status."""
         with contextlib.closing(self._session):
             first = await self._first_frame()
+            if first.open.HasField("near"):
+                self._follow(first.open.near)
             await self._greet(self._session.open(first, self._dependencies(), self._arrived.set, self._end, self._proof))
             await self._serve(first)
+
+    def _follow(self, document: wire.Document) -> None:
+        """Tell the client from now on where a document's leader is. Raises InvalidName."""
+        check_space(document.space)
+        check_key(document.key)
+        self._leader_gateway = partial(self._dependencies().leader_gateway, document.space, document.key)
 
     async def _greet(self, opened: wire.SessionResponse) -> None:
         """Write the `opened` response before any request can end the stream."""
@@ -131,6 +144,8 @@ class GrpcSession(GrpcStream):
                     break
                 frame = wire.SessionResponse()
                 encode_events(frame, events, runs=session.takes_runs)
+                if self._leader_gateway is not None:
+                    frame.leader_gateway = self._leader_gateway()
                 del events  # otherwise a large view is held three times while the client is not reading
                 if self._throttle is not None:
                     self._throttle.count()

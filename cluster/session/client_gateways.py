@@ -17,6 +17,8 @@ from collections.abc import Callable, Iterable, Sequence
 LEARNT_MAX = 16
 AVOID_MIN_MS, AVOID_MAX_MS = 1_000, 10_000
 """How long the client avoids a gateway that could not serve it. The period doubles, with jitter."""
+APPROACH_MIN_MS, APPROACH_MAX_MS = 2_000, 600_000
+"""The interval between attempts to move to the same leader. It doubles, because the leader may never be reachable."""
 
 
 class Gateways:
@@ -26,7 +28,7 @@ class Gateways:
     jitter: returns random numbers, uniform in [0, 1).
     """
 
-    __slots__ = ("_avoided", "_given", "_jitter", "_order", "_spare")
+    __slots__ = ("_approached", "_avoided", "_given", "_jitter", "_order", "_spare")
 
     def __init__(self, given: Sequence[str], jitter: Callable[[], float]) -> None:
         assert given, "at least one address is required"
@@ -36,6 +38,8 @@ class Gateways:
         self._jitter = jitter
         self._avoided: dict[str, tuple[float, int]] = {}
         """For each avoided gateway: the end of the period, and the number of consecutive failures."""
+        self._approached = ("", 0.0, 0)
+        """The leader that the client last tried to move to, when it did, and the interval until the next attempt."""
 
     def __len__(self) -> int:
         return len(self._order)
@@ -86,6 +90,14 @@ class Gateways:
         self._avoided[address] = (now_ms + length_ms, min(times + 1, 16))
         if len(self._avoided) > LEARNT_MAX + len(self._given):
             del self._avoided[next(iter(self._avoided))]
+
+    def approach(self, leader: str, here: str, now_ms: float) -> bool:
+        """Return whether to try moving from `here` to a leader's gateway now, and if so, record the attempt."""
+        last, at_ms, interval_ms = self._approached
+        if (leader == last and now_ms < at_ms + interval_ms) or not self.open_to([leader], here, now_ms):
+            return False
+        self._approached = (leader, now_ms, min(2 * interval_ms, APPROACH_MAX_MS) if leader == last else APPROACH_MIN_MS)
+        return True
 
     def prefer(self, address: str) -> None:
         """Use this address next."""

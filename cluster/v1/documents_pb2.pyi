@@ -1561,6 +1561,7 @@ class Open(_message.Message):
     CLIENT_NAME_FIELD_NUMBER: _builtins.int
     TAKES_RUNS_FIELD_NUMBER: _builtins.int
     RESUMES_FIELD_NUMBER: _builtins.int
+    NEAR_FIELD_NUMBER: _builtins.int
     session: _builtins.bytes
     """The session ID: a 16-byte UUID version 7 (RFC 9562). A document uses the UUID's timestamp to distinguish a new session from
     an old one that the document may have evicted. If the timestamp is more than 5 seconds ahead of the gateway's clock, the
@@ -1577,6 +1578,12 @@ class Open(_message.Message):
     ID. In return, the gateway keeps the client's watches open for 5 seconds after a lost connection, so the watched documents
     see no disconnect. Resuming fails with PERMISSION_DENIED if the session belongs to another principal.
     """
+    @_builtins.property
+    def near(self) -> Global___Document:
+        """A document whose leader the client wants to connect to; see `SessionResponse.leader_gateway`. The document need not exist.
+        This field applies only to the first frame of a `Session` call.
+        """
+
     def __init__(
         self,
         *,
@@ -1584,10 +1591,11 @@ class Open(_message.Message):
         client_name: _builtins.str = ...,
         takes_runs: _builtins.bool = ...,
         resumes: _builtins.bool = ...,
+        near: Global___Document | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["near", b"near"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_name", b"client_name", "resumes", b"resumes", "session", b"session", "takes_runs", b"takes_runs"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_name", b"client_name", "near", b"near", "resumes", b"resumes", "session", b"session", "takes_runs", b"takes_runs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2051,6 +2059,11 @@ class SessionResponse(_message.Message):
     OPENED_FIELD_NUMBER: _builtins.int
     EVENTS_FIELD_NUMBER: _builtins.int
     GOAWAY_FIELD_NUMBER: _builtins.int
+    LEADER_GATEWAY_FIELD_NUMBER: _builtins.int
+    leader_gateway: _builtins.str
+    """The gateway, as `host:port`, of the node that leads `Open.near`. Set in frames with events while another node is the
+    leader. The client may reopen its session there, or stay.
+    """
     @_builtins.property
     def opened(self) -> Global___Opened:
         """Set in the first frame, and in response to a renewed token."""
@@ -2069,10 +2082,11 @@ class SessionResponse(_message.Message):
         opened: Global___Opened | None = ...,
         events: _abc.Iterable[Global___Event] | None = ...,
         goaway: Global___GoAway | None = ...,
+        leader_gateway: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["goaway", b"goaway", "opened", b"opened"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "goaway", b"goaway", "opened", b"opened"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "goaway", b"goaway", "leader_gateway", b"leader_gateway", "opened", b"opened"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

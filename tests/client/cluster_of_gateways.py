@@ -21,11 +21,15 @@ class Gateways:
         self.cluster_id = cluster_id
         self.told: list[str] = []
         """What clients are told about other gateways."""
+        self.leader = ""
+        """The gateway that is reported as the leader of every document."""
         self.running: list[Gateway] = []
         self.addresses: list[str] = []
 
     async def start(self) -> str:
-        gateway = Gateway(self.backend, dependencies=lambda: Dependencies(self.cluster_id, self.told))
+        gateway = Gateway(
+            self.backend, dependencies=lambda: Dependencies(self.cluster_id, self.told, leader_gateway=lambda *_: self.leader)
+        )
         port = await gateway.start()
         self.running.append(gateway)
         self.addresses.append(f"{HOST}:{port}")

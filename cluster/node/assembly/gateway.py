@@ -90,7 +90,14 @@ class _SessionSource:
         told = self._source.sample(others, min(len(others), GATEWAYS_TOLD_MAX))
         metadata, sites = self._core.metadata.current, self._core.metadata.settings.sites
         logins = providers(metadata.access, metadata.logins)
-        return Dependencies(self._core.cluster_id.hex(), told, self._addresses, sites, logins, self._pages.may_have)
+        return Dependencies(
+            self._core.cluster_id.hex(), told, self._addresses, sites, logins, self._pages.may_have, self._leader_gateway
+        )
+
+    def _leader_gateway(self, space: str, key: str) -> str:
+        core = self._core
+        leader = core.routes.leader(core.router.shard_of(space, key))
+        return "" if leader is None or leader == core.node else core.metadata.current.client_address(leader)
 
 
 def build_gateway(
