@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 NETWORK = "10.0.0"
@@ -68,6 +69,20 @@ class Hosts:
     def _on(self, name: str, command: list[str]) -> list[str]:
         return ["ip", "netns", "exec", self._space(self._names[name]), *command]
 
+    def set_link(self, name: str, *, up: bool) -> None:
+        """Connect a host to the switch, or disconnect it."""
+        _ip("-n", self._switch, "link", "set", f"port{self._names[name]}", "up" if up else "down")
+
+    @contextlib.contextmanager
+    def inside(self, name: str) -> Iterator[None]:
+        """Move the calling thread into a host's network."""
+        with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{self._space(self._names[name])}") as other:
+            _enter(other.fileno())
+            try:
+                yield
+            finally:
+                _enter(own.fileno())
+
     def run(self, name: str, command: list[str], cwd: Path, environment: Mapping[str, str], code: int = 0) -> str:
         """Run a command on a host to its end, and return what it printed. Raises AssertionError for another exit code."""
         ended = subprocess.run(
@@ -98,6 +113,11 @@ class Hosts:
             )
         self._processes.append(process)
         return process
+
+
+def _enter(namespace: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).setns(namespace, 0):  # os.setns requires Python 3.12
+        raise OSError(ctypes.get_errno(), "cannot enter the network namespace")
 
 
 def _ip(*arguments: str) -> None:
