@@ -10,4 +10,6 @@
 | archives | an archive that `moot status` reports as complete can be restored | `archives.py` |
 | archives | no new object makes a restore lose commands that the operator has not abandoned | `growth.py` |
 | archives | a point-in-time restore omits no archived command silently | `targets.py` |
+
+`folder.py` lets the checkers read an archive without affecting the run.
 """
