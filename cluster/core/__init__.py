@@ -21,6 +21,7 @@
 | `deploy/` | distributes cluster metadata and deployed code |
 | `divergence/` | detects and repairs documents whose replicas have diverged |
 | `liveness.py` | node-level heartbeats, which replace per-group heartbeats |
+| `pacing.py` | slows the heartbeats between nodes that do not depend on each other |
 | `heartbeats.py` | receives heartbeats and verifies the identity of peers |
 | `clocks.py` | detects clock skew between nodes |
 | `cluster_time.py` | a cluster-wide monotonic time for sessions and invitations |

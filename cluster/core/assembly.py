@@ -5,6 +5,7 @@ Invariant: startup needs only the local disk. It does not wait for gossip or for
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -179,6 +180,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     promise_ms = int(around.raft.election_timeout_ms_min) if around.raft.lease_reads else 0
     own_store = node_metadata.own_store(around.engine, around.entropy)
     liveness = NodeLiveness(around.node, around.generation, own_store, promise_ms, around.core.step_ms_max)
+    shared_groups: Counter[NodeId] = Counter()
     system = _SystemShardListener(programs, bundles)
 
     router = Router(around.node, ShardMap(decided) if decided is not None else first_map)
@@ -190,7 +192,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
             # Share equal objects to save memory, because there can be thousands of shards.
             first = node_metadata.first_configuration(mapped)
             one = msgspec.structs.replace(one, shard=mapped, first=first if first == one.first else one.first)
-        members = Members(one.first)
+        members = Members(one.first, shared_groups)
         watch = system.changed if number == SYSTEM_SHARD else None
         group = GroupLiveness(liveness, number, members)
         return open_replica(one.shard, one.replica, members, one.first, dependencies, group, now_ms, one.term, watch)
@@ -209,6 +211,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         shares=shares,
         traces=traces,
         liveness=liveness,
+        shared_groups=shared_groups,
         replicas=_opened(held, open_held, around.engine, now_ms),
         held=held,
         aside=node_metadata.aside(around.engine),

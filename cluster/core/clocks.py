@@ -88,6 +88,8 @@ class Clocks:
         if now_ms - sent_ms <= ROUND_TRIP_MS_MAX:
             self._offsets_ms[node] = wall_ms - (sent_ms + now_ms) / 2
             self._rough_ms.pop(node, None)
+            if not self._doubted and abs(self._offsets_ms[node] - self._offset_ms) <= CLOCK_OFF_MS_MAX:
+                return  # all clocks still agree, so a reply need not visit every peer
         elif node not in self._offsets_ms:  # choose the possible offset that is closest to the local one
             self._rough_ms[node] = min(max(self._offset_ms, wall_ms - now_ms), wall_ms - sent_ms)
         self._compare()

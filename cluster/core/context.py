@@ -9,6 +9,7 @@ from cluster.core.clocks import Clocks
 from cluster.core.cluster_time import ClusterTime
 from cluster.core.containment import Containment, WorkFor
 from cluster.core.liveness import NodeLiveness
+from cluster.core.pacing import Pacer
 from cluster.core.schedule import Schedule
 from cluster.ids import NodeId, ShardId
 from cluster.router import Router
@@ -51,6 +52,7 @@ class CoreContext:
     metadata: MetadataCache
     programs: ProgramCache
     liveness: NodeLiveness
+    pacer: Pacer
     clocks: Clocks
     cluster_time: ClusterTime
     schedule: Schedule

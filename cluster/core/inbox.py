@@ -359,6 +359,7 @@ class Inbox:
     def _on_forwarded(self, node: NodeId, item: ForwardItem, now_ms: float) -> None:
         stream = (node, item.stream)
         silent = node in self._context.liveness.silent
+        self._context.pacer.wanted.add(node)  # it may fail with open watches before its next heartbeat ends the pause
         sound = []
         for operation in item.operations:
             try:

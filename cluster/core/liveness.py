@@ -2,7 +2,7 @@
 
 In each round, a node sends one heartbeat to every peer. It carries the node's boot generation, the round number, and a digest
 of its leader list: the groups that it leads, with their terms. The list itself is sent only if it has changed or the peer does
-not have it.
+not have it. In a large cluster, most rounds skip the peers that do not need them (`cluster.core.pacing`).
 
 A follower considers its leader alive only while the latest process on the leader's node lists the group with the follower's
 term. A heartbeat reply names exceptions: the listed groups in which the replying node has a higher durable term.
@@ -23,7 +23,8 @@ from typing import NamedTuple
 import msgspec
 from msgspec import Struct
 
-from cluster.ids import NodeId, ReplicaId, ShardId, Term
+from cluster.core.pacing import Pace, Pacer
+from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
 from cluster.shard.members import Members
 
 NEVER = float("-inf")
@@ -57,6 +58,8 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     heartbeat.
     decided: the version of the sender's cluster metadata.
     lacks_code: whether the sender is missing code that it may still be able to fetch from a peer.
+    relaxed: whether the receiver may pause its heartbeats to the sender, or None if this is unchanged.
+    pause_ms: for how long the sender pauses its heartbeats to the receiver.
     """
 
     generation: int
@@ -67,6 +70,8 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=1):
     urgent: bool = False
     decided: int = 0
     lacks_code: bool = False
+    relaxed: bool | None = None
+    pause_ms: int = 0
 
 
 class HeartbeatReply(Struct, frozen=True, array_like=True, tag=2):
@@ -154,6 +159,8 @@ class _Peer:
 
     A node's leader list names the Raft groups that it leads. An exception is a listed group that a reply does not acknowledge.
 
+    pace: the pauses between heartbeats, in both directions.
+
     For the peer's heartbeats and this node's replies:
 
     heard: whether a heartbeat arrived within the last election timeout.
@@ -192,6 +199,7 @@ class _Peer:
         "heard_ms",
         "led",
         "listed",
+        "pace",
         "promise_ms",
         "promised",
         "repeated_ms",
@@ -218,11 +226,17 @@ class _Peer:
         self.promised: dict[ShardId, tuple[Term, float]] = {}
         self.round = 0
         self.repeated_ms = NEVER
+        self.pace = Pace()
 
     @property
     def contact_ms(self) -> float:
         """The time from which the peer's silence is measured. Infinite if it is already silent or no heartbeat is expected."""
-        return self.heard_ms if self.heard else self.awaited_ms
+        return self.pace.expected_ms if self.heard else self.awaited_ms
+
+    @property
+    def unacked_ms(self) -> float:
+        """The time from which missing acknowledgements are measured. None are expected during a pause."""
+        return max(self.acked[1], self.pace.paused_until_ms)
 
     def forget_list(self, *, promised: bool) -> None:
         """Invalidate the leader list, even for a late heartbeat with the same digest. Lease promises remain valid."""
@@ -289,6 +303,10 @@ class NodeLiveness:
         """The version of this node's cluster metadata."""
         self.lacks_code = False
         """Whether this node is missing code that it may still be able to fetch from a peer."""
+        self._announced = (0, False)
+        """The metadata version and `lacks_code` whose change last interrupted all pauses."""
+        self.full_round_ms = NEVER
+        """When the latest round began that was not only for reads."""
 
     # -- local leaderships and terms ---------------------------------------------------------------------------------
 
@@ -350,31 +368,71 @@ class NodeLiveness:
 
     # -- rounds ------------------------------------------------------------------------------------------------------
 
-    def begin_round(self, peers: list[NodeId], now_ms: float, *, urgent: bool = False) -> list[tuple[NodeId, Heartbeat]]:
-        """Start a round and return one heartbeat per peer. `urgent` means that a read is waiting for the replies."""
+    def begin_round(
+        self, peers: list[NodeId], now_ms: float, *, urgent: bool = False, pacer: Pacer | None = None
+    ) -> list[tuple[NodeId, Heartbeat]]:
+        """Start a round and return its heartbeats: one per peer, except for those that `pacer` pauses.
+
+        urgent: whether a read is waiting for the replies.
+        """
+        self._next_round(tuple(peers), now_ms)
+        self.full_round_ms = now_ms
+        # If every node announced new metadata to all others, each change would cost a quadratic number of messages.
+        announced = (self.decided if SYSTEM_SHARD in self._led else self._announced[0], self.lacks_code)
+        unchanged, self._announced = announced == self._announced, announced
+        unneeded = pacer.unneeded() if pacer is not None else set()
+        beats = []
+        for node in peers:
+            peer = self._peer(node)
+            pace = peer.pace
+            pace.state(pacer is not None and node in unneeded and self._in_time(peer, now_ms - pacer.late_ms), now_ms)
+            if now_ms < pace.paused_until_ms:
+                if unchanged and peer.sent_list == self._digest:
+                    continue
+            elif pacer is not None and pace.relaxed and pace.peer_relaxed:
+                pace.paused_until_ms = pacer.schedule_pause(now_ms)
+            beats.append((node, self._heartbeat(node, now_ms, urgent)))
+        return beats
+
+    @property
+    def list_sent(self) -> bool:
+        """Whether the current leader list was sent to all peers, and no connection has changed since."""
+        return self._list_current and self.repeatable is not None
+
+    def begin_read_round(self, members: list[NodeId], now_ms: float) -> list[tuple[NodeId, Heartbeat]]:
+        """Start an urgent round for only the members of groups with waiting reads. Requires `list_sent`."""
+        assert self.repeatable is not None
+        self._next_round(self.repeatable.peers, now_ms)
+        return [(node, self._heartbeat(node, now_ms, True)) for node in members]
+
+    def _in_time(self, peer: _Peer, since_ms: float) -> bool:
+        """Return whether a peer is responsive, and none of its heartbeats or replies has been outstanding since `since_ms`."""
+        return peer.heard and peer.acking and self._count_from_ms(min(peer.pace.expected_ms, peer.asked_ms)) > since_ms
+
+    def _heartbeat(self, node: NodeId, now_ms: float, urgent: bool) -> Heartbeat:
+        """Return the current round's heartbeat for a peer, and record that it is sent."""
+        peer = self._peer(node)
+        led = None if peer.sent_list == self._digest else self._list
+        peer.sent_list = self._digest
+        if peer.heard and node not in self.deaf:
+            peer.asked_ms = min(peer.asked_ms, now_ms)
+        pace = peer.pace.relaxed, math.ceil(max(0.0, peer.pace.paused_until_ms - now_ms))
+        return Heartbeat(
+            self.generation, self.store_id, self.round, self._digest, led, urgent, self.decided, self.lacks_code, *pace
+        )
+
+    def _next_round(self, peers: tuple[NodeId, ...], now_ms: float) -> None:
         if not self._list_current:
             self._relist()
         self.round += 1
         self._rounds.append(now_ms)
         while len(self._rounds) > ROUNDS_KEPT and self._rounds[0] < now_ms - self.standstill_ms_max:
             self._rounds.popleft()
-        beats = []
-        for node in peers:
-            peer = self._peer(node)
-            led = None if peer.sent_list == self._digest else self._list
-            peer.sent_list = self._digest
-            if peer.heard and node not in self.deaf:
-                peer.asked_ms = min(peer.asked_ms, now_ms)
-            beat = Heartbeat(
-                self.generation, self.store_id, self.round, self._digest, led, urgent, self.decided, self.lacks_code
-            )
-            beats.append((node, beat))
         again = Heartbeat(self.generation, self.store_id, self.round, self._digest, None, False, self.decided, self.lacks_code)
-        self.repeatable = Repeatable(tuple(peers), again)
+        self.repeatable = Repeatable(peers, again)
         if self._standstills:
             oldest_ms = now_ms - 2 * self.standstill_ms_max
             self._standstills = [still for still in self._standstills if still[1] > oldest_ms]
-        return beats
 
     def stood_still(self, began_ms: float, ended_ms: float) -> None:
         """Record a local stall, during which this node read no input and so could not observe its peers.
@@ -417,6 +475,7 @@ class NodeLiveness:
             peer.exceptions = frozenset()
             peer.denied_at = (b"", -1)
             peer.promised = {}
+            peer.pace = Pace()
             peer.listed = {}
             self._news.nodes.add(node)
             if restarted:
@@ -431,6 +490,7 @@ class NodeLiveness:
         if needed:
             peer.forget_list(promised=self.promise_ms > 0)
         peer.heard_ms = now_ms
+        peer.pace.heard(beat.relaxed if beat.round >= peer.round else None, beat.pause_ms, now_ms)
         if beat.round == peer.round:
             peer.repeated_ms = now_ms
         peer.round = beat.round
@@ -483,7 +543,9 @@ class NodeLiveness:
 
     def disconnected(self, node: NodeId) -> None:
         """Handle a broken connection. The peer may have missed the leader list, so it is sent again."""
-        self._peer(node).sent_list = b""
+        peer = self._peer(node)
+        peer.sent_list = b""
+        peer.pace.resume(self.full_round_ms)
         self.repeatable = None
 
     def gone(self, node: NodeId) -> None:
@@ -495,7 +557,7 @@ class NodeLiveness:
         peer = self._peer(node)
         peer.forget_list(promised=self.promise_ms > 0)
         peer.heard = False
-        peer.heard_ms = NEVER
+        peer.heard_ms = peer.pace.expected_ms = NEVER
         peer.awaited_ms = math.inf
         peer.denied_at = (b"", -1)
         peer.listed = {}
@@ -507,6 +569,7 @@ class NodeLiveness:
         for node, peer in self._peers.items():
             if now_ms >= self._answers_due_from_ms(peer, peer.asked_ms) + timeout_ms:
                 peer.asked_ms = math.inf
+                peer.pace.resume(NEVER)
                 deaf.append(node)
         self.deaf.update(deaf)
         return deaf
@@ -521,10 +584,11 @@ class NodeLiveness:
             if now_ms - self._count_from_ms(peer.contact_ms) >= timeout_ms:
                 peer.heard = False
                 peer.awaited_ms = peer.asked_ms = math.inf
+                peer.pace.resume(NEVER)
                 self.silent.add(node)
                 self._news.nodes.add(node)
                 silent.append(node)
-            if peer.acking and now_ms - self._answers_due_from_ms(peer, peer.acked[1]) >= timeout_ms:
+            if peer.acking and now_ms - self._answers_due_from_ms(peer, peer.unacked_ms) >= timeout_ms:
                 peer.acking = False
                 self._news.nodes.add(node)
         self.update_silence_due(timeout_ms)
@@ -534,10 +598,12 @@ class NodeLiveness:
         """Compute when the next peer will have been silent for `timeout_ms`."""
         due_ms = float("inf")
         for peer in self._peers.values():
+            if min(peer.contact_ms, peer.asked_ms, peer.unacked_ms) + timeout_ms >= due_ms:
+                continue  # stalls only postpone these times
             due_ms = min(due_ms, self._count_from_ms(peer.contact_ms) + timeout_ms)
             due_ms = min(due_ms, self._answers_due_from_ms(peer, peer.asked_ms) + timeout_ms)
             if peer.acking:
-                due_ms = min(due_ms, self._answers_due_from_ms(peer, peer.acked[1]) + timeout_ms)
+                due_ms = min(due_ms, self._answers_due_from_ms(peer, peer.unacked_ms) + timeout_ms)
         self.silence_due_ms = due_ms
 
     def reachable(self, connected: set[NodeId]) -> set[NodeId]:
@@ -625,13 +691,28 @@ class NodeLiveness:
         peer = self._peers.get(node)
         return peer.heard_ms if peer else NEVER
 
+    def expected_ms(self, node: NodeId) -> float:
+        """Like `heard_ms`, plus any pause that the peer has announced. The result may be in the future."""
+        peer = self._peers.get(node)
+        return peer.pace.expected_ms if peer else NEVER
+
+    def alive_ms(self, node: NodeId) -> float:
+        """Return the latest time at which a heartbeat or an acknowledgement showed that a peer was running."""
+        peer = self._peers.get(node)
+        return max(peer.heard_ms, peer.acked[1]) if peer else NEVER
+
+    def pauses(self, node: NodeId, now_ms: float) -> bool:
+        """Return whether this node's heartbeats to a peer are paused."""
+        peer = self._peers.get(node)
+        return peer is not None and now_ms < peer.pace.paused_until_ms
+
     def heard_from_ms(self, node: NodeId) -> float:
-        """Like `heard_ms`, plus the local stall time since then.
+        """Like `expected_ms`, plus the local stall time since then.
 
         A group that considered a peer silent before `find_silent` did could stay quiescent indefinitely, because the peer's
         next heartbeat would not be reported as a change.
         """
-        return self._count_from_ms(self.heard_ms(node))
+        return self._count_from_ms(self.expected_ms(node))
 
     def _peer(self, node: NodeId) -> _Peer:
         peer = self._peers.get(node)

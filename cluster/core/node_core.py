@@ -22,7 +22,7 @@ A turn visits only replicas with input, a due timer or committed entries, so an 
 from __future__ import annotations
 
 import math
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 
@@ -56,6 +56,7 @@ from cluster.core.liveness import Fenced, NodeLiveness
 from cluster.core.node_metadata import Aside, Held, HeldShards
 from cluster.core.old_history import HistoryCutter
 from cluster.core.outbox import Outbox, Ready
+from cluster.core.pacing import Pacer
 from cluster.core.placement.agent import PlacementAgent
 from cluster.core.placement.confchange import ConfigurationChanges
 from cluster.core.replicas.aborts import Aborts
@@ -104,6 +105,7 @@ class NodeCore:
     """The sans-I/O state machine that drives all replicas, client streams and background tasks of one node.
 
     peers: the other nodes of the cluster.
+    shared_groups: see `Pacer`.
     held: the persistent metadata of each current or former local replica.
     open_held: opens one of those replicas from disk.
     blank: whether this node's store replaces one that was lost.
@@ -129,6 +131,7 @@ class NodeCore:
         shares: FairShareAccounting,
         traces: Traces,
         liveness: NodeLiveness,
+        shared_groups: Counter[NodeId],
         replicas: dict[ShardId, ShardReplica],
         held: HeldShards,
         aside: dict[ShardId, Aside],
@@ -164,6 +167,7 @@ class NodeCore:
         self.traces = traces
         self._shares = shares
         self.liveness = liveness
+        self.pacer = Pacer(peers, shared_groups, config.heartbeat_ms, config.election_timeout_ms)
         self.clocks = Clocks()
         self.cluster_time = ClusterTime(self.clocks, cluster_ahead_ms)
         self.garbage_frames = 0
@@ -201,6 +205,7 @@ class NodeCore:
             metadata=metadata,
             programs=programs,
             liveness=liveness,
+            pacer=self.pacer,
             clocks=self.clocks,
             cluster_time=self.cluster_time,
             schedule=self._schedule,
@@ -414,6 +419,12 @@ class NodeCore:
             self._peer_failures.process_gone(node, now_ms)
         self._transfers.node_lost(node, now_ms, self._turn, self._work_for)
 
+    def probe(self, node: NodeId, now_ms: float) -> None:
+        """Have the next turn send a heartbeat to a peer even if heartbeats to it are paused. The peer replies immediately."""
+        if self.liveness.pauses(node, now_ms):
+            self.pacer.wanted.add(node)
+            self._heartbeats.due_ms = min(self._heartbeats.due_ms, now_ms)
+
     def stood_still(self, began_ms: float, ended_ms: float) -> None:
         """Record that one long step blocked the driver from delivering any input between `began_ms` and `ended_ms`."""
         self._schedule.parts_called = True
@@ -492,7 +503,9 @@ class NodeCore:
         if self._schedule.parts_called:
             for part in self._parts_after:
                 part.tick(now_ms)
-        if beats or self._turn.round_needed:
+        if self._turn.round_needed and self.pacer.enabled:
+            self._beat_for_reads(now_ms)
+        elif beats or self._turn.round_needed:
             self._beat(now_ms)
         return self._emit(now_ms)
 
@@ -690,6 +703,16 @@ class NodeCore:
         if leader is not None:
             self.divergences.reports.retry_soon()
 
+    def _beat_for_reads(self, now_ms: float) -> None:
+        """Send a round to only the nodes that can confirm the waiting reads, unless a full round is due anyway."""
+        if now_ms >= self._heartbeats.due_ms or not self.liveness.list_sent:
+            self._schedule.parts_called = True  # ending a pause moves the deadline of `PeerFailures`
+            self._beat(now_ms)
+        else:
+            members = {node for shard in self._schedule.reading for _, node in self.replicas[shard].raft.configuration.places}
+            self._outbox.beat(self.liveness.begin_read_round(sorted((members & self.connected) - self.barred), now_ms))
+        self._turn.round_needed = False
+
     def _beat(self, now_ms: float) -> None:
         """Send one heartbeat round and perform the periodic work that is tied to it."""
         self._heartbeats.due_ms = now_ms + self._config.heartbeat_ms
@@ -707,7 +730,11 @@ class NodeCore:
         self.liveness.lacks_code = self._bundles.may_get_more(peers)
         self.programs.note_search(pending=self._bundles.may_get_more(self.peers))
         urgent = self._turn.round_needed or bool(self._schedule.reading)
-        self._outbox.beat(self.liveness.begin_round(peers, now_ms, urgent=urgent))
+        pacer = self.pacer if self.pacer.enabled else None
+        if pacer is not None:
+            pacer.wanted.update(self.streams.take_used_nodes())
+        self._outbox.beat(self.liveness.begin_round(peers, now_ms, urgent=urgent, pacer=pacer))
+        self.pacer.wanted.clear()
         self.liveness.update_silence_due(self._config.election_timeout_ms)
         ahead_ms = self.cluster_time.to_store()
         if ahead_ms:

@@ -38,7 +38,7 @@ LABELLED: Final[Mapping[str, tuple[str, str]]] = {
         "shard",
         "Replication lag of the slowest replica, in log entries, per shard that this node leads.",
     ),
-    "moot_peer_silence_seconds": ("peer", "Time since the last message from a peer."),
+    "moot_peer_silence_seconds": ("peer", "Time since the last message from a peer, excluding any pause that it announced."),
     "moot_peer_clock_ahead_seconds": ("peer", "Clock offset of a peer; positive if its clock is ahead of this node's."),
     "moot_peer_packets_total": ("peer", "TCP data packets sent to a peer (Linux only)."),
     "moot_peer_packets_resent_total": (
@@ -156,9 +156,9 @@ class LabelledMetrics:
 
     def _silences(self) -> Iterator[tuple[str, float]]:
         for peer in self._core.peers:
-            heard_ms = self._core.liveness.heard_ms(peer)
-            if heard_ms > 0:
-                yield peer, max(0.0, self._core.now_ms - heard_ms) / 1000
+            expected_ms = self._core.liveness.expected_ms(peer)
+            if expected_ms > 0:
+                yield peer, max(0.0, self._core.now_ms - expected_ms) / 1000
 
 
 def _highest(values: Iterable[tuple[str, float]]) -> ByLabel:

@@ -286,7 +286,7 @@ class NodeLoop:
         now_ms = self._awake_ms = monotonic_ms()
         self.core.work.begin_turn()
         self._long_turns.begin(now_ms)
-        round_before = core.liveness.round
+        round_before_ms = core.liveness.full_round_ms
         self.turns += 1
         self._delivered = False
         if self._disk.is_due(now_ms):
@@ -323,7 +323,7 @@ class NodeLoop:
             raise IdentityFenced(core.fenced)
         if self.turns % YOUNG_COLLECTION_EVERY_TURNS == 0:
             self._collect_young()
-        if core.liveness.round != round_before:
+        if core.liveness.full_round_ms != round_before_ms:
             self._on_heartbeats()
         for begin in self.on_turn:
             begin()

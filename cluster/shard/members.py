@@ -12,6 +12,8 @@ rejected. The exception is a new learner whose entry will be rolled back (see `d
 
 from __future__ import annotations
 
+from collections import Counter
+
 from cluster.empty import NO_ENTRIES
 from cluster.ids import NodeId, ReplicaId
 from cluster.raft.configuration import MEMBERS_MAX
@@ -26,17 +28,34 @@ class Members:
 
     Lookups search the configuration linearly. An index would waste memory: a configuration is small, and a node has thousands
     of these objects.
+
+    shared_groups: a node-wide count of members by node, which includes this table's members until `release`.
     """
 
-    __slots__ = ("_places", "_strangers")
+    __slots__ = ("_places", "_shared_groups", "_strangers")
 
-    def __init__(self, configuration: Configuration) -> None:
-        self._places: Places = configuration.places
+    def __init__(self, configuration: Configuration, shared_groups: Counter[NodeId] | None = None) -> None:
+        self._places: Places = ()
+        self._shared_groups = shared_groups
         self._strangers: dict[ReplicaId, NodeId] = NO_ENTRIES
+        self._set_places(configuration.places)
+
+    def _set_places(self, places: Places) -> None:
+        if self._shared_groups is not None and places != self._places:
+            self._shared_groups.subtract([node for _, node in self._places])
+            self._shared_groups.update([node for _, node in places])
+        self._places = places
+
+    def release(self) -> None:
+        """Remove the members from the node-wide count, because the local replica has stopped."""
+        if self._shared_groups is not None:
+            self._shared_groups.subtract([node for _, node in self._places])
+            self._shared_groups = None
 
     def adopt(self, configuration: Configuration) -> dict[ReplicaId, NodeId]:
         """Switch to another configuration, and return the members that it no longer includes."""
-        before, self._places = self._places, configuration.places
+        before = self._places
+        self._set_places(configuration.places)
         if before == self._places:
             return NO_ENTRIES
         known = {replica for replica, _ in self._places}
@@ -53,7 +72,7 @@ class Members:
         Only a committed entry creates a replica. The local entry will therefore be rolled back, and a later leader has
         reassigned the ID.
         """
-        self._places = tuple([place for place in self._places if place[0] != replica])
+        self._set_places(tuple([place for place in self._places if place[0] != replica]))
 
     def names(self, replica: ReplicaId, node: NodeId) -> bool:
         """Whether the configuration has `replica` on `node`."""

@@ -79,6 +79,7 @@ _SINCE_4 = {
     **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     **dict.fromkeys(("amnesia note", "SHARD_AMNESIA", "power record"), "0.4.0: older releases neither read nor write them"),
+    **dict.fromkeys(("Heartbeat.relaxed", "Heartbeat.pause_ms"), "0.4.0: an older node allows no pause, so it gets none"),
     "Held.reserve": "0.4.0: an older release takes a reserve for a replica that lost its log, and erases it",
     "Held.halted_at": "0.4.0: likewise",
     **dict.fromkeys(("reserve aside", "agreed plan"), "0.4.0: older releases neither read nor write them"),

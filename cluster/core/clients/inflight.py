@@ -66,6 +66,12 @@ class InflightOperations:
         """Remove and return all operations in flight to a peer."""
         return [*self._by_node.pop(node, ()), *self._standing.pop(node, ())]
 
+    def take_used_nodes(self) -> list[NodeId]:
+        """Return the peers that have had an operation other than a live query in flight since the last call."""
+        used = list(self._by_node)
+        self._by_node = {node: owed for node, owed in self._by_node.items() if owed}
+        return used
+
     def take_misled(self, leaders: Mapping[ShardId, NodeId]) -> list[Key]:
         """Remove and return the operations sent to a node other than their shard's leader, in one pass for all shards."""
         misled = []

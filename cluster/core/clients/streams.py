@@ -132,6 +132,8 @@ class Streams:
         self._streams: dict[int, LocalStream] = {}
         self._next = first_stream(context.liveness.generation) + 1
         self._inflight = InflightOperations()
+        self._watching: Counter[NodeId] = Counter()
+        """For each node, the number of open streams that have sent it a watch or a live query."""
         self._new_leaders: dict[ShardId, NodeId] = {}
         """Leader changes since the last `deliveries` call.
 
@@ -183,7 +185,12 @@ class Streams:
             self._drop_watch(number, stream, watch)
         if stream.owner is None:
             self.live.leave(number)
+        self._watching.subtract(stream.nodes)
         return stream.nodes
+
+    def take_used_nodes(self) -> list[NodeId]:
+        """Return the nodes that may be serving a watch, or have had an operation in flight since the last call."""
+        return [*+self._watching, *self._inflight.take_used_nodes()]
 
     def submit(self, number: int, operations: list[Operation], now_ms: float) -> None:
         """Route a batch of operations, grouping them by shard and preserving their order."""
@@ -674,12 +681,17 @@ class Streams:
                     self._crowds.leave((number, operation.id), watch)
                     operation.presence = watch.operation.presence  # the client may have updated its presence in the same frame
                     watch.ask(node)
-                    stream.nodes.add(node)
+                    self._watch_at(stream, node)
         if group and group[0].stays:  # empty if the frame closed every watch that it opened
-            stream.nodes.add(node)
+            self._watch_at(stream, node)
         if node != self._router.node:
             self._inflight.sent(node, number, shard, group, now_ms)
         self._routes.forward(node, shard, number, group)
+
+    def _watch_at(self, stream: LocalStream, node: NodeId) -> None:
+        if node not in stream.nodes:
+            stream.nodes.add(node)
+            self._watching[node] += 1
 
     def _nobody(self, number: int, stream: LocalStream, shard: ShardId, group: list[Operation], now_ms: float) -> None:
         away = self._routes.unreachable_leaders.failure(shard)

@@ -70,6 +70,7 @@ class UnreachableLeaders:
         self._router = context.router
         self._metadata = context.metadata
         self._liveness = context.liveness
+        self._pacer = context.pacer
         self._turn = context.turn
         self._schedule = context.schedule
         self._reached = reached
@@ -123,6 +124,7 @@ class UnreachableLeaders:
         if not asked:
             return
         self._due_ms = min(self._due_ms, now_ms + self._patience_ms / 2)
+        self._pacer.wanted.update(self._connected)  # pauses would hide that this node is isolated
         request = ReachRequest(list(asked)[:ASKED_MAX])
         for node in sorted(self._connected):
             self._turn.send_now(node, request)
@@ -131,7 +133,13 @@ class UnreachableLeaders:
         """Handle a peer's reachability request or reply."""
         heard = self._heard(now_ms)
         if isinstance(item, ReachRequest):
-            led = [(shard, *found) for shard in item.shards[:ASKED_MAX] if (found := self._hears(shard, heard)) is not None]
+            led = []
+            for shard in item.shards[:ASKED_MAX]:
+                if (found := self._hears(shard, heard)) is not None:
+                    term, leader = found
+                    self._pacer.wanted.add(leader)  # if its heartbeats are paused, have a recent one for the next query
+                    if leader == self._node or self._liveness.heard_ms(leader) >= now_ms - self._patience_ms / 2:
+                        led.append((shard, term, leader))
             self._turn.send_now(node, ReachReply(led, len(self._peers) - len(heard)))
             return
         for shard, term, leader in item.led:
@@ -141,13 +149,13 @@ class UnreachableLeaders:
                 self._judge(shard, missed, heard, now_ms)
 
     def _heard(self, now_ms: float) -> set[NodeId]:
-        """Return the peers that sent a heartbeat within half an election timeout and that acknowledge this node's.
+        """Return the peers that have been silent for at most half an election timeout and that acknowledge this node's.
 
         The short window excludes a dead node by the time that other nodes consider it unreachable.
         """
         liveness = self._liveness
         since_ms = now_ms - self._patience_ms / 2
-        return {node for node in self._connected if liveness.heard_ms(node) >= since_ms and liveness.acknowledges(node)}
+        return {node for node in self._connected if liveness.expected_ms(node) >= since_ms and liveness.acknowledges(node)}
 
     def _hears(self, shard: ShardId, heard: set[NodeId]) -> tuple[Term, NodeId] | None:
         """Return the term and leader of a shard, if the leader is this node or one of the peers in `heard`."""

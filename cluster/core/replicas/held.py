@@ -130,7 +130,9 @@ class HeldReplicas:
 
     def stop(self, shard: ShardId) -> None:
         """Stop a replica. Its data stays on disk."""
-        self._replicas.pop(shard).stop(self._turn)
+        replica = self._replicas.pop(shard)
+        replica.members.release()
+        replica.stop(self._turn)
         self.unnamed.pop(shard, None)
         self._liveness.delist(shard)
         self._schedule.forget(shard)

@@ -88,8 +88,8 @@ def _clients(context: AdminContext) -> list[Row]:
 
 
 def _hanging(context: AdminContext, now_ms: float) -> list[str]:
-    heard_ms = context.core.liveness.heard_ms
-    return [peer for peer in context.versions() if heard_ms(peer) > 0 and now_ms - heard_ms(peer) > HANGS_AFTER_MS]
+    expected_ms = context.core.liveness.expected_ms
+    return [peer for peer in context.versions() if expected_ms(peer) > 0 and now_ms - expected_ms(peer) > HANGS_AFTER_MS]
 
 
 def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Iterator[Row]:

@@ -254,8 +254,9 @@ async def wait_until_known(context: AdminContext, version: int, code: bytes = b"
     core = context.core
     compilations, versions = core.programs.compilations, core.metadata_sync.versions
     for _ in range(KNOWN_WAIT_MS // KNOWN_POLL_MS):
-        told = all(versions.get(node, 0) >= version for node in core.connected)
-        if told and (not code or all(compilations.has(node, code) for node in (core.node, *core.connected))):
+        behind = [node for node in core.connected if versions.get(node, 0) < version]
+        core.pacer.wanted.update(behind)  # heartbeats carry the versions
+        if not behind and (not code or all(compilations.has(node, code) for node in (core.node, *core.connected))):
             return
         await asyncio.sleep(KNOWN_POLL_MS / 1000)
 

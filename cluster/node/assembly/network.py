@@ -13,6 +13,7 @@ from cluster.access import NodeAccess
 from cluster.config import NodeConfig
 from cluster.core.node_core import NodeCore
 from cluster.gossip.messages import Load
+from cluster.ids import NodeId
 from cluster.node.assembly.storage import Storage
 from cluster.node.backend import run_operation
 from cluster.node.disk_space import DiskSpace
@@ -136,6 +137,11 @@ def build_network(
         on_heartbeats=on_heartbeats,
         on_stall=on_stall,
     )
+
+    def probe(peer: NodeId) -> None:
+        core.probe(peer, monotonic_ms())
+        loop.wake()
+
     gossip = NodeGossip(
         config,
         cluster_id=storage.cluster_id.hex(),
@@ -143,7 +149,8 @@ def build_network(
         first_nodes=peers,
         load=load,
         map_version=lambda: core.router.map.version,
-        heard_ago_ms=lambda peer: monotonic_ms() - core.liveness.heard_ms(peer),
+        heard_ago_ms=lambda peer: monotonic_ms() - core.liveness.alive_ms(peer),
+        probe=probe,
         seal=security.seal if security is not None else None,
     )
     own_access = NodeAccess(node, security.key if security is not None else b"", config.advertise_clients)

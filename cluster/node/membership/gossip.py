@@ -18,7 +18,7 @@ from msgspec.structs import replace
 import cluster
 from cluster.config import InitialNode, NodeConfig
 from cluster.errors import UnknownNode
-from cluster.gossip.config import GossipConfig
+from cluster.gossip.config import SMALL_MEMBERS_LEAVE, GossipConfig
 from cluster.gossip.core import Gossip
 from cluster.gossip.effects import Cut, DataPath, Endpoint, MemberChange, Stalled
 from cluster.gossip.messages import Address, Load, Path, State, Tags
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from cluster.security.sealing import Seal
 
 LOAD_EVERY_MS: Final = 5_000
-"""How often changes in load are gossiped. A new shard map version is gossiped immediately."""
+"""How often changes in load are gossiped. In a small cluster, a new shard map version is gossiped immediately."""
 CPU_STEP_PERMILLE: Final = 50
 """CPU usage is gossiped in multiples of this, so that small changes cause no messages."""
 DATA_PATH_FRESH_MS: Final = 1_000
@@ -90,6 +90,7 @@ class NodeGossip:
     load: returns this node's load, except for CPU usage, which this class measures.
     map_version: returns the shard map's version. It is called on every heartbeat, so it must be cheap.
     heard_ago_ms: returns the time since the last message from a node on the Raft connections, or infinity.
+    probe: requests such a message from a node whose heartbeats are paused.
     seal: the gossip cipher, or None in a plain cluster.
     """
 
@@ -103,6 +104,7 @@ class NodeGossip:
         load: Callable[[], Load],
         map_version: Callable[[], int],
         heard_ago_ms: Callable[[NodeId], float],
+        probe: Callable[[NodeId], None],
         seal: Seal | None = None,
     ) -> None:
         self.node = NodeId(config.node_id)
@@ -110,6 +112,7 @@ class NodeGossip:
         self._load = load
         self._map_version = map_version
         self._heard_ago_ms = heard_ago_ms
+        self._probe = probe
         self._load_sent = Load(self.node, 0, 0)
         self._load_sent_ms = 0
         self._cpu = (time.monotonic(), time.process_time())
@@ -137,7 +140,7 @@ class NodeGossip:
             port=config.gossip_port,
             on_changes=self._on_changes,
             on_cut=self._on_cut,
-            data_path=self._data_path,
+            data_path=self._probe_data_path,
             seal=seal,
         )
 
@@ -195,6 +198,11 @@ class NodeGossip:
         generation, connected = known
         return generation, connected and self._heard_ago_ms(node) < DATA_PATH_FRESH_MS
 
+    def _probe_data_path(self, node: NodeId) -> tuple[int, bool] | None:
+        """Like `_data_path`, for a peer that missed a ping. If it answers the probe, the next round reports that."""
+        self._probe(node)
+        return self._data_path(node)
+
     def _update_data_paths(self) -> None:
         """Report changes in data path reachability to the gossip core, which relies on it as evidence of liveness."""
         for node in list(self._data_paths):
@@ -206,7 +214,8 @@ class NodeGossip:
     def _update_load(self, now_ms: int) -> None:
         """Gossip this node's load if it changed."""
         due = now_ms - self._load_sent_ms >= LOAD_EVERY_MS
-        if not due and self._map_version() == self._load_sent.map_version:
+        large = len(self._data_paths) + 1 >= SMALL_MEMBERS_LEAVE  # every move would cause one broadcast per node
+        if not due and (large or self._map_version() == self._load_sent.map_version):
             return
         load = self._load()
         cpu_permille = self._load_sent.cpu_permille

@@ -44,7 +44,7 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
         router=SimpleNamespace(shard_of=lambda space, key: 2),
         replicas=dict.fromkeys((1, 2), SimpleNamespace(request_tracker=request_tracker)),
         streams=SimpleNamespace(watches_held=lambda: Counter({"wall@acme": 70})),
-        liveness=SimpleNamespace(heard_ms=heard_ms.get),
+        liveness=SimpleNamespace(expected_ms=heard_ms.get),
     )
     context = SimpleNamespace(
         monotonic_ms=monotonic_ms,

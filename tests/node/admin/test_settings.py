@@ -49,7 +49,12 @@ async def test_settings_do_not_wait_for_nodes_to_compile_code() -> None:
     metadata = SimpleNamespace(space=lambda name: SimpleNamespace(name=name, code_hash=b"code"), semantics=SEMANTICS)
     programs = SimpleNamespace(compilations=SimpleNamespace(has=never))
     core = SimpleNamespace(
-        node="n1", connected=["n2"], metadata=metadata, programs=programs, metadata_sync=SimpleNamespace(versions={"n2": 7})
+        node="n1",
+        connected=["n2"],
+        metadata=metadata,
+        programs=programs,
+        metadata_sync=SimpleNamespace(versions={"n2": 7}),
+        pacer=SimpleNamespace(wanted=set()),
     )
     system = SimpleNamespace(decide=decide, wait_for_version=wait_for_version)
     context = cast(AdminContext, SimpleNamespace(core=core, system_document=system))
