@@ -8,6 +8,7 @@ Raft and apply:
     consensus.py        Raft's safety properties, for all replicas and their disks
     configurations.py   the voters of each shard; quorums of successive configurations overlap
     elections.py        quiescent groups release their election slots
+    heartbeat_rates.py  nodes that depend on each other exchange every heartbeat round
     busy_loops.py       an idle node does not spin
     commands.py         each committed command runs once, and is the same on all replicas
     archive.py          the archive holds the committed log, and nodes retain entries until it does

@@ -28,7 +28,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "trust": ("trust", "processes"),
     "splits": (*_STATE, "configurations", "listings", "liveness"),
     "leases": _READS,
-    "sleeping": ("elections", "quiescence", "assertions", "liveness"),
+    "sleeping": ("elections", "quiescence", "heartbeat rates", "assertions", "liveness"),
     "archive": ("archive", "restore", "old history", "erasures", "liveness"),
     "shelving": (*_STATE, "shelving", "old history"),
     "files": ("files", "liveness"),

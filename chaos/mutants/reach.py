@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from chaos.checkers import own_writes
-from chaos.sim import faults, remains
+from chaos.sim import bounds, faults, remains
 from chaos.sim.batch import ORDINARY, SCRIPTED, Suite
 from chaos.sim.days import Story
 from chaos.sim.fault_plan import COSTLY
@@ -81,6 +81,9 @@ def _has_rivals(scenario: Scenario) -> bool:
 
 
 ALL = Reach("", lambda scenario: True)
+PACED_JOINS = Reach(
+    "paced heartbeats, joins", lambda scenario: bounds.PACED in scenario.bounds and scenario.nodes > scenario.limits.nodes
+)
 LEASES_AND_DEAF_LEADERS = _leased("deaf leaders", deafens)
 LEASES_AND_PAUSES = _leased("paused leaders", lambda fault: isinstance(fault, faults.LeaderPause))
 LEASES_AND_DELAYS = _leased("slow leaders", lambda fault: isinstance(fault, faults.LeaderSlow))

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import WIPES
+from chaos.mutants.reach import PACED_JOINS, WIPES
 from cluster.core.liveness import NodeLiveness
 from cluster.core.replicas.unquiesce import Unquiescer
 from cluster.core.schedule import Schedule
 from cluster.ids import ShardId
 from cluster.raft import quiescence
 from cluster.raft.effects import Role
+from cluster.raft.messages import Places
 from cluster.raft.state import State
+from cluster.shard.members import Members
 from cluster.shard.replica import ShardReplica
 
 MUTANTS, mutant = collector()
@@ -63,6 +65,16 @@ def sleeper_keeps_its_room(patch: Patch) -> None:
             replica.resting = True
 
     original = patch.set(Schedule, "ring", ring)
+
+
+@mutant("heartbeats to a node stay paused after it joins a group", PACED_JOINS)
+def new_member_stays_paused(patch: Patch) -> None:
+    def set_places(members: Members, places: Places) -> None:
+        if not members._places:
+            original(members, places)
+        members._places = places
+
+    original = patch.set(Members, "_set_places", set_places)
 
 
 @mutant("a leader begins one snapshot after the other for a node that is gone", WIPES)

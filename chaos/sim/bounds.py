@@ -90,6 +90,11 @@ ALWAYS: Final = (
 )
 """The bounds that apply in every run."""
 
+PACED: Final = Bound("core.pacing", "FULL_RATE_NODES_MAX", 1)
+"""Paces heartbeats as in a large cluster. Only nodes that join can pause, because all initial nodes share the system shard."""
+PACED_SHARE: Final = 0.5
+"""Share of seeds with this bound, among those with a membership scenario."""
+
 BOUNDS: Final = (
     Bound("core.archiving.bases", "NAMES_AT_ONCE", 1),
     Bound("core.archiving.bases", "OBJECTS_AT_ONCE_MAX", 1),
@@ -110,6 +115,7 @@ BOUNDS: Final = (
     Bound("core.files.fetcher", "AT_ONCE_MAX", 1),
     Bound("core.frames", "FRAME_BYTES_SPLIT", 200),
     Bound("core.liveness", "ROUNDS_KEPT", 4),
+    PACED,
     Bound("core.replicas.log_retention", "AT_ONCE", 1),
     Bound("core.replicas.peer_failures", "TOLD_PER_TURN", 1),
     Bound("core.replicas.unquiesce", "LOOKED_AT_PER_TURN", 1),

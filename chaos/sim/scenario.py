@@ -16,7 +16,7 @@ from typing import TypeGuard
 
 from chaos.sim import greed, uploading
 from chaos.sim.authored import AuthoredPlan
-from chaos.sim.bounds import Bound, draw_bounds
+from chaos.sim.bounds import PACED, PACED_SHARE, Bound, draw_bounds
 from chaos.sim.connection_flood import FLOODED
 from chaos.sim.counted_work import COUNTED
 from chaos.sim.crowds import CrowdPlan, CrowdWork, draw_crowd
@@ -422,6 +422,8 @@ def _with_story(scenario: Scenario, story: StoryPlan) -> Scenario:
         )
         scenario = replace(scenario, limits=limits, upgrades_ms=(), uploads=False, archive=None, bounds=(SHORT_TIMELINES,))
         scenario = replace(scenario, splits_ms=draw_splits(Streams(scenario.seed))[:RENEW_SPLITS_MAX])
+    if Streams(scenario.seed).named("paced heartbeats").random() < PACED_SHARE:
+        scenario = replace(scenario, bounds=(*scenario.bounds, PACED))
     return replace(
         scenario,
         faults=compatible(tuple(found), story),

@@ -39,6 +39,7 @@ from chaos.checkers.flows import Flows
 from chaos.checkers.fresh_instances import FreshInstances
 from chaos.checkers.full_disks import FullDisks
 from chaos.checkers.hanging import Hanging
+from chaos.checkers.heartbeat_rates import HeartbeatRates
 from chaos.checkers.history import NOWHERE, Call, History, Name, Place
 from chaos.checkers.kept import Kept
 from chaos.checkers.kiosks import Kiosks
@@ -361,6 +362,7 @@ class World:
             Copies(self),
             Orphans(self),
             BusyLoops(self),
+            HeartbeatRates(self),
             self.trust,
             self.fresh_instances,
             self.story,
