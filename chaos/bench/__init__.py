@@ -12,6 +12,7 @@ runaways.py   the latency of a document while code in its shard's other document
 strangers.py  the memory that unauthenticated clients can tie up, and their effect on other clients
 recover.py    the restart time of a cluster that must replay its whole log
 idle.py       the CPU and memory cost of thousands of idle Raft groups
+scale/        how a node's traffic, CPU time and memory grow with the number of nodes
 grow.py       how costs scale with the number of stored documents
 gossip.py     failure detection time, optionally compared with serf
 aggregate.py  the latency of aggregate queries over many documents

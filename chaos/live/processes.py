@@ -23,7 +23,7 @@ from cluster.config import SHARDS_DEFAULT
 from cluster.documents.deploy.bundle import FORMAT, from_path
 from cluster.errors import ClusterError
 from cluster.local.connections import way_of_local
-from cluster.local.local_cluster import LocalCluster, LocalNode, exited, last_words
+from cluster.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, exited, last_words
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.readiness import is_healthy
 from cluster.session.client_events import Settings
@@ -136,9 +136,12 @@ class LiveCluster:
         settings: Mapping[str, str | int] | None = None,
         http: bool = False,
         zones: Sequence[str] = (),
+        nodes_max: int = NODES_MAX,
         secure: bool = False,
     ) -> None:
-        self.local = LocalCluster.create(folder, nodes, shards=shards, settings=settings, tied=True, http=http, secure=secure)
+        self.local = LocalCluster.create(
+            folder, nodes, shards=shards, settings=settings, nodes_max=nodes_max, tied=True, http=http, secure=secure
+        )
         self._way = way_of_local(self.local)
         self.faults: list[Fault] = []
         for node, zone in zip(self.local.nodes, zones, strict=False):

@@ -85,6 +85,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     bench.py               `moot bench`
     bench_peers.py         `moot bench peers`
     bench_rooms.py         `moot bench rooms`
+    bench_scale.py         `moot bench scale`
     chaos.py               `moot chaos sim`, `shrink`, `mutants`
     chaos_authored.py      `moot chaos sim FILE::CLASS`
     chaos_days.py          `moot chaos days`

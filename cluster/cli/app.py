@@ -135,6 +135,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "links services crowd tally http views steps wasm",
             "bench_peers": "peers",
             "bench_rooms": "rooms",
+            "bench_scale": "scale",
         },
     ),
     "chaos": Group(

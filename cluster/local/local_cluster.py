@@ -158,6 +158,7 @@ class LocalCluster:
         shards: int = SHARDS_DEFAULT,
         settings: Mapping[str, str | int] | None = None,
         near: int = 0,
+        nodes_max: int = NODES_MAX,
         tied: bool = False,
         http: bool = False,
         secure: bool = False,
@@ -166,6 +167,7 @@ class LocalCluster:
 
         settings: additional moot.toml settings for all nodes.
         near: the first of the preferred ports; 0 for any ports.
+        nodes_max: the limit on `nodes`, which protects the machine from a typing error.
         tied: whether the nodes stop when this process exits for any reason.
         http: whether the nodes serve HTTP.
         secure: whether nodes and users must authenticate.
@@ -173,8 +175,8 @@ class LocalCluster:
         Raises ClusterExists if the directory has a cluster, InvalidRequest if a number is out of range, and
         ConfigurationInvalid for invalid settings.
         """
-        if not 1 <= nodes <= NODES_MAX:
-            raise InvalidRequest(f"a local cluster must have 1 to {NODES_MAX} nodes, not {nodes}")
+        if not 1 <= nodes <= nodes_max:
+            raise InvalidRequest(f"a local cluster must have 1 to {nodes_max} nodes, not {nodes}")
         if (folder / "cluster.json").exists():
             raise ClusterExists(f"{folder} already holds a cluster")
         ports = choose_ports(nodes, PORTS_PER_NODE + http, near)

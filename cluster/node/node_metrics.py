@@ -26,6 +26,7 @@ from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.resource_usage import MEBIBYTE, ResourceUsage
 from cluster.placement.tolerance import Tolerance
+from cluster.transport.peer import PeerCounters
 from cluster.transport.tcp_packets import Packets
 
 GAUGES: Final[Mapping[str, str]] = {
@@ -87,6 +88,8 @@ COUNTERS: Final[Mapping[str, str]] = {
         "Times that the event loop stalled for so long that the node may have missed messages from peers."
     ),
     "moot_false_suspicions_total": "Times that gossip wrongly suspected this node of having failed.",
+    "moot_peer_frames_sent_total": "Frames sent to other nodes, excluding gossip.",
+    "moot_peer_sent_bytes_total": "Bytes sent to other nodes, excluding gossip.",
     "moot_bulk_sent_bytes_total": "Bytes of snapshots and history sent to other nodes.",
     "moot_archive_gaps_total": (
         "Gaps in the archived log of the shards that this node leads; a new base backup follows each gap."
@@ -116,6 +119,7 @@ class Sources:
     flow_failures: Mapping[str, int]
     expiries: Callable[[], Mapping[str, float]]
     packets: Mapping[NodeId, Packets]
+    traffic: PeerCounters
     streams_used: Callable[[], float]
 
 
@@ -192,6 +196,8 @@ class NodeMetrics:
             "moot_false_suspicions_total": gossip.refutations,
             "moot_client_streams": loop.core.client_streams,
             "moot_client_streams_used_ratio": self._sources.streams_used(),
+            "moot_peer_frames_sent_total": self._sources.traffic.frames_sent,
+            "moot_peer_sent_bytes_total": self._sources.traffic.bytes_sent,
             "moot_bulk_sent_bytes_total": loop.core.bulk_sent_bytes,
             "moot_disk_free_bytes": _bytes(usage.disk_free_mib),
             "moot_disk_free_bytes_min": self._sources.disk_free_bytes_min,

@@ -138,6 +138,7 @@ def build_gateway(
         core.handler_failures.flows,
         expiries,
         network.packets.totals,
+        network.transport.counters,
         lambda: max(streams().values(), default=0) / config.principal_streams_max,
     )
     node_metrics = NodeMetrics(sources)
