@@ -16,6 +16,7 @@ Raft and apply:
     erasures.py         erased data leaves no trace
     files.py            durability and garbage collection of large files
     old_history.py      a truncated history stays consistent
+    failure_domains.py  no shard needlessly depends on one host or zone
     kept.py             history and code survive moves, splits and node removals
 
 What clients see:

@@ -12,6 +12,8 @@ The placement controller, in the order in which it works:
     repair       replaces dead, missing or badly placed voters
     splits       decides which shards to split
     balance      rebalances replica counts
+    regrouping   rebalances a large cluster by moving shards between copysets
+    copysets     computes a balanced layout with few distinct sets of voters
 
 Executing orders and answering operators' questions:
 

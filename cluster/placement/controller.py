@@ -9,8 +9,8 @@
 Planning for thousands of shards takes longer than a node may go without heartbeats, so the planner is a generator that yields
 to its caller between small steps.
 
-A plan depends only on the current state of the cluster, so a new controller on another node reaches the same plan. A controller
-remembers only how long conditions have held, and a new one restarts those timers.
+A controller remembers only how long conditions have held, and where it is moving shards for balance. A new controller on
+another node restarts those timers, and derives everything else from the current state of the cluster.
 
 Invariants: nothing is ordered until enough shards have reported, while too many nodes appear dead, or while an operator has
 frozen the cluster. A plan carries the term of the system shard's leader, so that no node obeys a superseded controller.
@@ -22,9 +22,10 @@ import math
 from collections.abc import Generator, Iterator
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
-from cluster.placement import balance, leaders, splits
+from cluster.placement import leaders, splits
 from cluster.placement.draft import Draft
 from cluster.placement.plan import Cause, NodeNote, Plan, State, Transfer
+from cluster.placement.regrouping import Regrouping
 from cluster.placement.repair import Repair, find_repair, order_repair
 from cluster.placement.rules import PlacementRules
 from cluster.placement.view import ClusterView
@@ -52,6 +53,7 @@ class Controller:
         self._rules = rules
         self._term = Term(0)
         self._warm = False
+        self._regrouping = Regrouping()
         self._nodes: NodeStates = ()
         self._unchanged_since_ms = 0.0
         self._load_moved_ms = 0.0
@@ -72,6 +74,7 @@ class Controller:
         self._avoid = {refused: until for refused, until in self._avoid.items() if until > now_ms}
         draft = Draft(view, self._rules, now_ms, frozenset(self._avoid))
         yield from draft.take_in()
+        self._regrouping.observe(draft)
         standstill = self._standstill(draft)
         if not standstill:
             yield from self._decide(draft)
@@ -154,7 +157,7 @@ class Controller:
                 order_repair(draft, repair)
                 yield
         for shard in sound:
-            _finish_learner(draft, shard)
+            _finish_learner(draft, shard, self._regrouping)
             yield
         stable = [shard for shard in sound if shard not in draft.orders and shard not in draft.explained]
         load_due_ms = self._schedule_load_splits(draft, stable)
@@ -189,7 +192,7 @@ class Controller:
             return  # the counts would omit the unknown shards
         if draft.now_ms < due_ms:
             draft.look_again(due_ms)
-            draft.uneven = yield from balance.is_uneven(draft, shards)
+            draft.uneven = yield from self._regrouping.is_uneven(draft, shards)
             return
         if splits.order_growth(draft):
             return
@@ -197,19 +200,19 @@ class Controller:
         if leaders.balance_load(draft, shards, measured_ms):
             self._load_moved_ms = self._reshaped_ms = draft.now_ms
         yield from leaders.balance_counts(draft, shards)
-        yield from balance.balance_replicas(draft, shards)
+        yield from self._regrouping.rebalance(draft, shards)
 
 
-def _finish_learner(draft: Draft, shard: ShardId) -> None:
+def _finish_learner(draft: Draft, shard: ShardId, regrouping: Regrouping) -> None:
     """Handle a learner in a shard that needs no repair: complete its rebalancing move, or remove it."""
     report = draft.known[shard]
     learner = next(iter(report.learners), None)
     if learner is None or shard in draft.orders:
         return
     able = shard != SYSTEM_SHARD and draft.takes_replicas(learner)
-    leaving = balance.voter_to_replace(draft, report, learner) if able else None
+    leaving = regrouping.voter_to_replace(draft, shard, learner) if able else None
     if leaving is not None:
-        why = f"{leaving} holds more replicas than {learner}"
+        why = regrouping.why(shard, leaving, learner)
         if not leaders.leave_replica(draft, shard, leaving, Cause.REPLICAS, why):
             draft.move(shard, leaving, learner, Cause.REPLICAS, why)
     else:

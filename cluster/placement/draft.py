@@ -12,7 +12,8 @@ moves that had already started.
 
 from __future__ import annotations
 
-from collections import Counter
+import math
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
@@ -29,6 +30,8 @@ Unlike a rule about distinct zones, it also ranks placements when there are too 
 two and one, never three and zero.
 """
 NOT_CROWDED: Crowding = (0, 0)
+PARTNER_LOAD_MAX = 1.5
+"""A repair prefers the partners of a shard's voters until they hold this multiple of their fair share of replicas."""
 
 
 def crowding(nodes: Mapping[NodeId, NodeView], voters: Iterable[NodeId]) -> Crowding:
@@ -46,6 +49,19 @@ def crowding(nodes: Mapping[NodeId, NodeView], voters: Iterable[NodeId]) -> Crow
     return _pairs(zones.values()), _pairs(hosts.values())
 
 
+def exposure(nodes: Mapping[NodeId, NodeView], voters: tuple[NodeId, ...]) -> tuple[bool, bool]:
+    """Return whether the loss of one zone, and of one host, may cost these voters their majority. Lower is better.
+
+    An unlabeled node could be anywhere. In a new cluster, it may not have registered its labels yet.
+    """
+
+    def fatal(labels: list[str]) -> bool:
+        return "" in labels or 2 * max(Counter(labels).values()) >= len(labels)
+
+    views = [nodes[voter] for voter in voters]
+    return fatal([view.zone for view in views]), fatal([view.host and f"{view.zone}/{view.host}" for view in views])
+
+
 def _pairs(counts: Iterable[int]) -> int:
     return sum(count * (count - 1) // 2 for count in counts)
 
@@ -61,6 +77,7 @@ class Draft:
 
     known: the shards whose leader has reported and is alive.
     targets: the nodes that may receive replicas.
+    fair_share: the number of voters that each of them would hold with even counts, rounded up.
     at_rest: the shards that need no action, grouped by `Place` and sorted by ID.
     looked_at: all other known shards, sorted by ID.
     holds, led: for each node, its current number of replicas of any kind, and the number of shards that it leads.
@@ -95,6 +112,8 @@ class Draft:
         self.leads: Counter[NodeId] = Counter()
         self._receiving: Counter[NodeId] = Counter()
         self._sending: Counter[NodeId] = Counter()
+        self._partners: defaultdict[NodeId, set[NodeId]] = defaultdict(set)
+        """The nodes with which each node shares a data shard."""
         # Cache results per set of voters, because thousands of shards share a few distinct sets.
         self._improvable: dict[tuple[NodeId, ...], bool] = {}
         self._crowding: dict[tuple[NodeId, ...], Crowding] = {}
@@ -104,6 +123,8 @@ class Draft:
         self.wrong_clocks = worse_clocks(self._clocks_ms, len(view.nodes))
         self._maintained = self._under_maintenance()
         self.targets = tuple(sorted(node for node in view.nodes if self.takes_replicas(node)))
+        data_shards = len(view.shards) - (SYSTEM_SHARD in view.shards)
+        self.fair_share = math.ceil(data_shards * view.settings.replication_factor / max(1, len(self.targets)))
 
     def take_in(self) -> Iterator[None]:
         """Classify and count the reports of all shards, yielding after each."""
@@ -149,6 +170,7 @@ class Draft:
             self.leads[place.leader] += count
             for voter in place.voters:
                 self.replicas[voter] += count
+                self._partners[voter].update(place.members)
         if not is_system or len(place.members) < len(self.view.nodes):
             for member in place.members:
                 self.holds[member] += count
@@ -239,6 +261,12 @@ class Draft:
 
     # -- limits and candidates ---------------------------------------------------------------------------------------
 
+    @property
+    def uses_copysets(self) -> bool:
+        """Whether the cluster is large enough to limit its copysets. With too few nodes for three cells, it has few anyway."""
+        factor = self.view.settings.replication_factor
+        return factor > 1 and len(self.targets) >= 3 * factor
+
     def room_at(self, node: NodeId) -> bool:
         """Whether a node may receive one more replica now."""
         return self._receiving[node] < self.rules.moves_in_max
@@ -281,11 +309,21 @@ class Draft:
         return found
 
     def candidates(self, report: ShardReport, leaving: NodeId | None) -> list[NodeId]:
-        """Return the eligible nodes without a replica of a shard, sorted by co-location score and then by replica count."""
-        voters = report.voters
+        """Return the eligible nodes without a replica of a shard, best first.
+
+        They are sorted by co-location score, then by the number of voters that would get a new partner, and then by replica
+        count. Shards that lose the same node thus stay on few copysets.
+        """
+        staying = replaced(report.voters, leaving, None)
+
+        def new_partners(node: NodeId) -> int:
+            if not self.uses_copysets or self.replicas[node] >= PARTNER_LOAD_MAX * self.fair_share:
+                return len(staying)
+            return sum(node not in self._partners[voter] for voter in staying)
+
         free = [node for node in self.targets if report.status.on(node) is None]
         if len(free) > 1:
-            free.sort(key=lambda node: (self.crowding(replaced(voters, leaving, node)), self.replicas[node], node))
+            free.sort(key=lambda node: (self.crowding((*staying, node)), new_partners(node), self.replicas[node], node))
         return free
 
     # -- recording decisions -----------------------------------------------------------------------------------------
@@ -301,7 +339,10 @@ class Draft:
             assert leaving is not None
             self.replicas[leaving] -= 1
         if joining is not None and joining not in voters:
-            self.replicas[joining] += shard != SYSTEM_SHARD
+            if shard != SYSTEM_SHARD:
+                self.replicas[joining] += 1
+                for voter in voters:
+                    self._partners[voter].add(joining)
             if report.status.on(joining) is None:
                 assert report.status.leader is not None
                 self._receiving[joining] += 1

@@ -1,8 +1,9 @@
 """Finds the repair that a shard needs, and orders the corresponding move.
 
 Each rule considers a single shard, and the first match wins. The order is: dead voters, missing voters, excess voters, voters
-that share a zone or host, and voters on decommissioning nodes. A repair depends on the current placement, not on earlier plans.
-A learner from an earlier plan is used if it helps, and removed otherwise.
+that share a zone or host, voters on decommissioning nodes, and a number of voters that makes one zone or host indispensable. A
+repair depends on the current placement, not on earlier plans. A learner from an earlier plan is used if it helps, and removed
+otherwise.
 
 Invariant: after a repair, a majority of the shard's voters is alive.
 """
@@ -10,9 +11,10 @@ Invariant: after a repair, a majority of the shard's voters is alive.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import combinations
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
-from cluster.placement.draft import NOT_CROWDED, Draft, replaced
+from cluster.placement.draft import NOT_CROWDED, Draft, exposure, replaced
 from cluster.placement.leaders import leave_replica
 from cluster.placement.plan import Cause, State
 from cluster.placement.view import Liveness, ShardReport
@@ -56,6 +58,7 @@ def find_repair(draft: Draft, shard: ShardId, report: ShardReport) -> Repair | N
     found = found or _too_many(draft, shard, report, voters)
     if found is None and _alive(draft, voters) == len(voters):
         found = _crowded(draft, shard, report, voters) or _decommissioned(draft, shard, report, voters)
+        found = found or _exposed(draft, shard, report, voters)
     return found
 
 
@@ -138,7 +141,7 @@ def _order_new_replica(draft: Draft, repair: Repair, report: ShardReport, free: 
         draft.queue(repair.shard, f"{repair.why}; all nodes are at their limit of incoming moves")
     elif not draft.room_to_send(report.status.leader):
         draft.queue(repair.shard, f"{repair.why}; {report.status.leader} is at its limit of outgoing moves")
-    elif repair.cause is Cause.SPREAD and not _less_crowded(draft, report, repair.leaving, joining):
+    elif repair.cause is Cause.SPREAD and not _separates(draft, report, repair.leaving, joining):
         draft.queue(repair.shard, f"{repair.why}; all better nodes are at their limit of incoming moves")
     else:
         draft.move(repair.shard, repair.leaving, joining, repair.cause, repair.why)
@@ -229,6 +232,28 @@ def _decommissioned(draft: Draft, shard: ShardId, report: ShardReport, voters: t
     return None
 
 
+def _exposed(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
+    """Change the number of voters if one zone or host has half of them, and no exchange helps.
+
+    Four voters on three hosts depend on one of the hosts, while five or three do not. The number stays within `_voters_wanted`.
+    """
+    fewest, most = _voters_wanted(draft, shard)
+    why = f"one zone or host has at least half of its {len(voters)} voters"
+    if len(voters) < most:
+        helpful = [node for node in draft.targets if node not in voters and _separates(draft, report, None, node)]
+        if helpful:
+            learner = next((node for node in report.learners if node in helpful), None)
+            return Repair(shard, Cause.SPREAD, None, True, learner, why)
+    if any(draft.view.nodes[voter].liveness is not Liveness.ALIVE for voter in voters):
+        return None
+    for size in range(len(voters) - 1, fewest - 1, -1):
+        safer = [rest for rest in combinations(voters, size) if _less_exposed(draft, rest, voters)]
+        if spare := {voter for rest in safer for voter in voters if voter not in rest}:
+            leaving = min(spare, key=lambda voter: _removal_order(draft, report, voter))
+            return Repair(shard, Cause.SPREAD, leaving, False, None, why)
+    return None
+
+
 # Helpers for the rules
 
 
@@ -251,8 +276,15 @@ def _still_best(draft: Draft, report: ShardReport, repair: Repair, free: list[No
     return not free or crowding_now <= draft.crowding(replaced(voters, repair.leaving, free[0]))
 
 
-def _less_crowded(draft: Draft, report: ShardReport, leaving: NodeId | None, joining: NodeId) -> bool:
+def _less_exposed(draft: Draft, voters: tuple[NodeId, ...], than: tuple[NodeId, ...]) -> bool:
+    return exposure(draft.view.nodes, voters) < exposure(draft.view.nodes, than)
+
+
+def _separates(draft: Draft, report: ShardReport, leaving: NodeId | None, joining: NodeId) -> bool:
+    """Return whether a move makes a shard less dependent on single zones or hosts."""
     voters = report.voters
+    if leaving is None:
+        return _less_exposed(draft, (*voters, joining), voters)
     return draft.crowding(replaced(voters, leaving, joining)) < draft.crowding(voters)
 
 
