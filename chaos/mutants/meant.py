@@ -24,7 +24,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "elections": (*_RAFT, *_READS, "days"),
     "consensus": _RAFT,
     "membership": _RAFT,
-    "placement": ("leaderships", "copies", "liveness"),
+    "placement": ("leaderships", "copies", "failure domains", "liveness"),
     "trust": ("trust", "processes"),
     "splits": (*_STATE, "configurations", "listings", "liveness"),
     "leases": _READS,

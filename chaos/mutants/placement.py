@@ -5,12 +5,12 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import DAMAGED_LOGS, PLACEMENT, WRONG_CLOCKS
+from chaos.mutants.reach import DAMAGED_LOGS, FOUR_INITIAL_NODES, LARGE_CLUSTERS, PLACEMENT, WRONG_CLOCKS
 from cluster.core.placement import controller as core_controller
 from cluster.core.placement.reports import PlacementReporter
 from cluster.ids import NodeId
-from cluster.placement import controller
-from cluster.placement.draft import Draft
+from cluster.placement import controller, repair
+from cluster.placement.draft import Crowding, Draft
 from cluster.placement.plan import Order
 from cluster.placement.tolerance import Tolerance
 from cluster.placement.view import ClusterView, Place
@@ -21,7 +21,7 @@ MUTANTS, mutant = collector()
 
 @mutant("a learner is not removed when no move needs it any more", PLACEMENT)
 def placement_leaves_learners(patch: Patch) -> None:
-    patch.set(controller, "_finish_learner", lambda draft, shard: None)
+    patch.set(controller, "_finish_learner", lambda draft, shard, regrouping: None)
 
 
 @mutant("a replacement is added and the dead voter is kept", PLACEMENT)
@@ -49,6 +49,19 @@ def placement_moves_to_whoever_is_empty(patch: Patch) -> None:
         return view is not None and view.standing == 1
 
     patch.set(Draft, "takes_replicas", takes_replicas)
+
+
+@mutant("the system shard keeps four voters, two of them in one zone or host", FOUR_INITIAL_NODES, checker="failure domains")
+def placement_keeps_four_voters(patch: Patch) -> None:
+    patch.set(repair, "_exposed", lambda draft, shard, report, voters: None)
+
+
+@mutant("voters are separated by zone, but not by host", LARGE_CLUSTERS, checker="failure domains")
+def placement_ignores_hosts(patch: Patch) -> None:
+    def crowding(draft: Draft, voters: tuple[NodeId, ...]) -> Crowding:
+        return original(draft, voters)[0], 0
+
+    original = patch.set(Draft, "crowding", crowding)
 
 
 @mutant("leaderships are balanced over nodes whose clocks are wrong", WRONG_CLOCKS)

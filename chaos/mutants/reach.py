@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from chaos.checkers import own_writes
 from chaos.sim import faults, remains
-from chaos.sim.batch import ORDINARY, SCRIPTED, Suite
+from chaos.sim.batch import LARGE, ORDINARY, SCRIPTED, Suite
 from chaos.sim.days import Story
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
@@ -96,6 +96,8 @@ LONE_NODES = Reach("nodes without peers", lambda scenario: scenario.power_cut)
 FLOODS = Reach("floods of connections", lambda scenario: scenario.flooded)
 COUNTED_WORK = Reach("counted work", lambda scenario: scenario.work_counted)
 PLACEMENT = Reach("placement", lambda scenario: scenario.placement is not None)
+LARGE_CLUSTERS = Reach("large clusters", lambda scenario: True, LARGE)
+FOUR_INITIAL_NODES = Reach("large clusters, four initial nodes", lambda scenario: scenario.limits.nodes == 4, LARGE)
 RIVALS = Reach("rival leaders, many reads", _has_rivals)
 PATIENT_CLIENTS = Reach("patient clients", _is_patient)
 ONE_CLOCK_AHEAD = Reach(

@@ -80,6 +80,9 @@ Restoring a lost cluster:
 Failures that only an operator can repair:
     disasters/              runs with their own workload and checkers
 
+Large clusters:
+    large/                  25 to 50 nodes that lose hosts and zones
+
 Non-interference:
     privacy/                scripted scenarios that run twice with different secrets
 

@@ -14,6 +14,7 @@ from itertools import islice
 from chaos.sim.coverage import DISASTER_MARKS, MARKS
 from chaos.sim.disasters.draw import draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
+from chaos.sim.large.draw import LARGE_MARKS, draw_large
 from chaos.sim.privacy.draw import draw_privacy
 from chaos.sim.privacy.paths import PAIRS
 from chaos.sim.run import Outcome, run
@@ -52,6 +53,7 @@ class Suite:
 
 ORDINARY = Suite(draw, "", tuple(MARKS))
 DISASTERS = Suite(draw_disasters, "--disasters", DISASTER_MARKS)
+LARGE = Suite(draw_large, "--large", LARGE_MARKS)
 PRIVACY = Suite(draw_privacy, "--privacy", PAIRS, exhaustive=True)
 SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("episodes",)) for name in EPISODES}
 """The suite of each episode, by its name."""

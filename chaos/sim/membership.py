@@ -54,9 +54,9 @@ ANSWER_TIMEOUT_S = 2.0
 """The timeout after which a joining node tries another member."""
 
 
-def config_of(name: NodeId, zone: str) -> NodeConfig:
-    """A node's configuration file. The host has the name of the node."""
-    return NodeConfig(node_id=name, data_dir=name, host=name, labels={"zone": zone})
+def config_of(name: NodeId, zone: str, host: str = "") -> NodeConfig:
+    """A node's configuration file. Its address is its name; `zone` and `host` are its labels."""
+    return NodeConfig(node_id=name, data_dir=name, host=name, labels={"zone": zone} | ({"host": host} if host else {}))
 
 
 def listed(name: NodeId) -> InitialNode:
@@ -79,10 +79,11 @@ class SimulatedMembership:
         known: tuple[InitialNode, ...],
         keep: Callable[[Nodes], None],
         secrets: SimulatedSecrets | None = None,
+        host: str = "",
     ) -> None:
         self._node = node
         self._world = node.world
-        self._zone = zone
+        self._config = config_of(node.name, zone, host)
         self.core = core = node.core
         self.loop = SimulatedLoop(node.world, node.run)
         self.secrets = secrets
@@ -91,7 +92,7 @@ class SimulatedMembership:
         keys = node.world.streams.named(f"node/{node.name}/keys")
         self.system_document = system_document = SystemDocumentClient(core, self.ask, keys.randbytes)
         self.members = members = Membership(
-            config=config_of(node.name, zone),
+            config=self._config,
             core=core,
             initial_nodes=known,
             store=core.liveness.store_id,
@@ -194,8 +195,7 @@ class SimulatedMembership:
 
     async def _introduce(self, host: str, port: int) -> JoinAnswer:
         store = self.core.liveness.store_id
-        config = config_of(self._node.name, self._zone)
-        return await introduce(self._node, NodeId(host), config, CLUSTER, store, self.secrets)
+        return await introduce(self._node, NodeId(host), self._config, CLUSTER, store, self.secrets)
 
 
 async def introduce(
@@ -232,7 +232,7 @@ async def introduce(
 
 
 async def join(
-    node: SimulatedNode, zone: str, store: bytes, members: list[NodeId], secrets: SimulatedSecrets | None = None
+    node: SimulatedNode, zone: str, store: bytes, members: list[NodeId], secrets: SimulatedSecrets | None = None, host: str = ""
 ) -> tuple[InitialNode, ...]:
     """Contact the members in turn until the node has joined, then initialize its data directory. Returns the cluster's nodes.
 
@@ -241,7 +241,7 @@ async def join(
     store: the identity of the data directory, which stays the same across retries.
     secrets: the secrets that an operator has provided in `secrets_file`.
     """
-    source, config = node.world.streams.named(f"node/{node.name}/joins"), config_of(node.name, zone)
+    source, config = node.world.streams.named(f"node/{node.name}/joins"), config_of(node.name, zone, host)
 
     async def asked(host: str, port: int) -> JoinAnswer:
         return await introduce(node, NodeId(host), config, b"", store, secrets)

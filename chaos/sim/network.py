@@ -120,6 +120,7 @@ class Network:
         self.tell_barred: Callable[[NodeId, NodeId], None] = lambda node, by: None
         """Called when a removed node dials a node that has fenced it."""
         self.dials_on_request = False
+        self.dial_ms = DIAL_MS
         self.believes: Callable[[NodeId, NodeId], bool] = lambda node, other: True
         """Whether a node accepts another node's credentials."""
         self.links = {
@@ -232,7 +233,7 @@ class Network:
         link.broken = lane
         link.due[lane].clear()
         self._nodes[link.sender].on_disconnected(link.receiver, False)
-        self._clock.after(link.source.uniform(*DIAL_MS), "call", self._dial_lane, link, link.life)
+        self._clock.after(link.source.uniform(*self.dial_ms), "call", self._dial_lane, link, link.life)
 
     def _dial_lane(self, link: Connection, life: int) -> None:
         """Connect the broken lane again. If that fails, the others break too."""
@@ -266,7 +267,7 @@ class Network:
     def _dial_later(self, link: Connection) -> None:
         if not link.dialing:
             link.dialing = True
-            self._clock.after(link.source.uniform(*DIAL_MS), "dial", link)
+            self._clock.after(link.source.uniform(*self.dial_ms), "dial", link)
 
     def dial(self, link: Connection) -> None:
         """Try to connect."""

@@ -157,6 +157,8 @@ class PlacementEvents(Observer):
         if plan.standstill:
             return [f"placement stands still: {plan.standstill}"]
         found = [f"placement orders {order}" for order in plan.orders]
+        if plan.uneven and self.world.scenario.large is not None:
+            found.append("replicas are waiting to be rebalanced")
         found += [
             f"placement of shard {shard} is {each.state.value}: {each.why}"
             for shard, each in plan.shards.items()

@@ -26,6 +26,8 @@ def lines_of(scenario: Scenario, outcome: Outcome) -> list[str]:
     lines += [f"  {fault}" for fault in scenario.faults] or ["  none"]
     if scenario.story is not None:
         lines += ["", "story", f"  {scenario.story}"]
+    if scenario.large is not None:
+        lines += ["", "nodes"] + [f"  {member}" for member in scenario.large.members]
     if scenario.disasters is not None:
         lines += ["", "disasters"] + [f"  {disaster}" for disaster in scenario.disasters.disasters]
     if scenario.privacy is not None:

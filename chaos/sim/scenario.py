@@ -40,6 +40,7 @@ from chaos.sim.faults import SAFETY_MS, ClocksAhead, Divergence, Fault, LeaderCu
 from chaos.sim.faulty_leader import SEEN_BY_RAFT, LeaderFault
 from chaos.sim.gateway_partition import GATEWAY_PARTITION
 from chaos.sim.gathering import GATHERING
+from chaos.sim.large.plan import LargePlan
 from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.operator import Errand
 from chaos.sim.operator_edits import CLOCK, STEPS
@@ -221,6 +222,7 @@ class Scenario:
     (`chaos.sim.older_code`).
     bounds: the production constants that this run overrides with smaller values.
     rollouts: staged deployments and rollbacks (`chaos.sim.rollouts`).
+    large: the hosts, zones and joins of a cluster with dozens of nodes (`chaos.sim.large`).
     disasters: failures that only an operator can recover from. Such a run has its own workload (`chaos.sim.disasters`).
     privacy: scripts that run twice with different secrets, as the only workload (`chaos.sim.privacy`).
     """
@@ -253,12 +255,15 @@ class Scenario:
     power_cut: bool = False
     bounds: tuple[Bound, ...] = ()
     rollouts: tuple[Rollout, ...] = ()
+    large: LargePlan | None = None
     disasters: DisasterPlan | None = None
     privacy: PrivacyPlan | None = None
 
     @property
     def nodes(self) -> int:
         """The number of nodes in the run, including those that join later."""
+        if self.large is not None:
+            return len(self.large.members)
         if self.disasters is not None:
             return self.limits.nodes + SPARES
         return self.limits.nodes + (NODES_JOINING[self.story.story] if self.story is not None else 0)
@@ -272,12 +277,14 @@ class Scenario:
     @property
     def rules(self) -> PlacementRules | None:
         """The rules of the placement controller. None if it is off."""
-        source = self.story or self.placement or self.disasters
+        source = self.story or self.placement or self.disasters or self.large
         return source.rules if source is not None else None
 
     @property
     def lasts_ms(self) -> float:
         """The duration of faults and client operations."""
+        if self.large is not None:
+            return self.large.lasts_ms
         return SAFETY_MS * (self.story.phases if self.story is not None else 1)
 
 

@@ -34,6 +34,7 @@ from chaos.checkers.consensus import Consensus
 from chaos.checkers.copies import Copies
 from chaos.checkers.elections import Elections
 from chaos.checkers.erasures import Erasures as Erased
+from chaos.checkers.failure_domains import FailureDomains
 from chaos.checkers.files import Files
 from chaos.checkers.flows import Flows
 from chaos.checkers.fresh_instances import FreshInstances
@@ -80,6 +81,7 @@ from chaos.sim.following import Following
 from chaos.sim.gateway import Stream
 from chaos.sim.impatience import Impatience
 from chaos.sim.injector import Injector
+from chaos.sim.large.fleet import Fleet
 from chaos.sim.late_deployment import LateDeployment
 from chaos.sim.late_items import LateItems
 from chaos.sim.late_repeats import LateRepeats
@@ -359,6 +361,8 @@ class World:
             OldHistory(self),
             Newcomers(self),
             Copies(self),
+            FailureDomains(self),
+            Fleet(self),
             Orphans(self),
             BusyLoops(self),
             self.trust,

@@ -32,6 +32,7 @@ Privacy = Annotated[
         "--privacy", help="Run the privacy suite, which checks that a viewer's output does not depend on hidden values."
     ),
 ]
+Large = Annotated[bool, typer.Option("--large", help="Run the large suite, in which 25 to 50 nodes lose hosts and zones.")]
 Episode = Annotated[
     str, typer.Option("--episode", help="Scripted disaster to run, such as lost-code. Seeds vary its timing.", metavar="NAME")
 ]
@@ -59,6 +60,7 @@ def sim(
     disasters: Disasters = False,
     episode: Episode = "",
     privacy: Privacy = False,
+    large: Large = False,
 ) -> Exit:
     """Simulate clusters under faults, and check their invariants.
 
@@ -74,6 +76,9 @@ def sim(
     seeds must cover every scripted action in every circumstance of the viewer, such as watching live, being out of flow-control
     credit or resuming. This takes at least five seeds.
 
+    With --large, a cluster grows to between 25 and 50 nodes while hosts and zones fail or are partitioned. Afterwards, every
+    shard must be able to survive the loss of any one host or zone, if there are enough of them.
+
     With FILE::CLASS, the users and checks come from a chaos test of your own document. A failing run is shrunk to the faults
     and user actions that are needed to reproduce the failure, and the command that reproduces it is printed.
 
@@ -82,8 +87,8 @@ def sim(
 
     Example: moot chaos sim --seeds 200 --jobs 2; moot chaos sim --seed 42; moot chaos sim test_cards.py::Table
     """
-    if test and (disasters or episode or privacy):
-        option = "--episode" if episode else "--disasters" if disasters else "--privacy"
+    if test and (disasters or episode or privacy or large):
+        option = "--episode" if episode else "--disasters" if disasters else "--privacy" if privacy else "--large"
         raise WrongUsage(f"{option} has its own workload and cannot be combined with a test file", next_step="omit one of them")
     if test:
         from cluster.cli.chaos_authored import run_again, run_test
@@ -96,7 +101,7 @@ def sim(
         raise WrongUsage(
             "--only and --pdb apply only when repeating one run of a test file", next_step="add FILE::CLASS and --seed"
         )
-    suite = _suite(episode, disasters=disasters, privacy=privacy)
+    suite = _suite(episode, disasters=disasters, privacy=privacy, large=large)
     if seed is not None:
         return _one(seed, suite)
     from chaos.sim.batch import sweep
@@ -126,13 +131,15 @@ def sim(
     return Exit.NO if totals.failures or incomplete else Exit.DONE
 
 
-def _suite(episode: str, *, disasters: bool, privacy: bool) -> Suite:
-    from chaos.sim.batch import DISASTERS, ORDINARY, PRIVACY, SCRIPTED
+def _suite(episode: str, *, disasters: bool, privacy: bool, large: bool) -> Suite:
+    from chaos.sim.batch import DISASTERS, LARGE, ORDINARY, PRIVACY, SCRIPTED
 
+    if large and (disasters or episode or privacy):
+        raise WrongUsage("--large cannot be combined with another suite", next_step="omit one of the options")
     if privacy and (disasters or episode):
         raise WrongUsage("--privacy cannot be combined with --disasters or --episode", next_step="omit one of the options")
     if not episode:
-        return PRIVACY if privacy else DISASTERS if disasters else ORDINARY
+        return LARGE if large else PRIVACY if privacy else DISASTERS if disasters else ORDINARY
     if episode not in SCRIPTED:
         raise WrongUsage(f"there is no episode {episode!r}", next_step=f"choose one of {', '.join(sorted(SCRIPTED))}")
     return SCRIPTED[episode]
@@ -187,6 +194,7 @@ def shrink(
     disasters: Disasters = False,
     episode: Episode = "",
     privacy: Privacy = False,
+    large: Large = False,
 ) -> None:
     """Shrink a failing seed to the faults and calls that are needed to reproduce the failure.
 
@@ -205,7 +213,7 @@ def shrink(
 
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
-    suite = _suite(episode, disasters=disasters, privacy=privacy)
+    suite = _suite(episode, disasters=disasters, privacy=privacy, large=large)
     if mutant and not suite.option:
         suite = MUTANTS[mutant].reach.suite
     scenario = suite.draw(seed)

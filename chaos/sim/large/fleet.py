@@ -1,0 +1,65 @@
+"""Grows a large cluster through the real join protocol, and runs the membership tasks and gossip of its nodes."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from chaos.sim.event_loop import SimulatedLoop
+from chaos.sim.large.plan import Member
+from chaos.sim.membership import SimulatedMembership, join, listed
+from chaos.sim.observer import Observer
+from cluster.core import node_metadata
+from cluster.node.membership.bootstrap import as_initial_nodes
+from cluster.shardmap.nodes import Nodes
+
+if TYPE_CHECKING:
+    from chaos.sim.node import SimulatedNode
+    from chaos.sim.world import World
+
+REDIAL_MS: Final = (50.0, 600.0)
+"""The range of delays between attempts to connect. Hundreds of connections are down while a zone is."""
+
+
+class Fleet(Observer):
+    """A simulated operator that starts the nodes of a large cluster with their labels, if the run has one."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        plan = world.scenario.large
+        self.needed = plan is not None
+        if plan is None:
+            return
+        self._members = {each.node: each for each in plan.members}
+        self._known = dict.fromkeys(world.first_names, tuple(map(listed, world.first_names)))
+        """The cluster's nodes, as saved on the disk of each node that has joined."""
+        self._loop = SimulatedLoop(world)
+        world.network.dials_on_request = True
+        world.network.dial_ms = REDIAL_MS
+        for name in self._members.keys() - self._known.keys():
+            world.nodes[name].lost = "it has not joined yet"
+
+    def booted(self, node: SimulatedNode) -> None:
+        def keep(nodes: Nodes) -> None:
+            self._known[node.name] = as_initial_nodes(nodes) or self._known[node.name]
+
+        if (member := self._members.get(node.name)) is not None:
+            node.membership = SimulatedMembership(node, member.zone, self._known[node.name], keep, host=member.host)
+
+    def begin(self) -> None:
+        for member in self._members.values():
+            if member.joins_ms is not None:
+                self._loop.begin(self._join(member, member.joins_ms))
+
+    def unfinished(self) -> list[str]:
+        return [f"{name} has not joined" for name in self._members if name not in self._known]
+
+    async def _join(self, member: Member, at_ms: float) -> None:
+        await asyncio.sleep(at_ms / 1000)
+        world, node = self.world, self.world.nodes[member.node]
+        store = world.streams.named(f"node/{node.name}/store").randbytes(node_metadata.STORE_BYTES)
+        self._known[node.name] = await join(node, member.zone, store, list(self._known), host=member.host)
+        node.lost = ""
+        node.first_nodes = []
+        node.restart()
+        world.marks["nodes_joined"] += 1
