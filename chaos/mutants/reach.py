@@ -96,8 +96,6 @@ LONE_NODES = Reach("nodes without peers", lambda scenario: scenario.power_cut)
 FLOODS = Reach("floods of connections", lambda scenario: scenario.flooded)
 COUNTED_WORK = Reach("counted work", lambda scenario: scenario.work_counted)
 PLACEMENT = Reach("placement", lambda scenario: scenario.placement is not None)
-LARGE_CLUSTERS = Reach("large clusters", lambda scenario: True, LARGE)
-FOUR_INITIAL_NODES = Reach("large clusters, four initial nodes", lambda scenario: scenario.limits.nodes == 4, LARGE)
 RIVALS = Reach("rival leaders, many reads", _has_rivals)
 PATIENT_CLIENTS = Reach("patient clients", _is_patient)
 ONE_CLOCK_AHEAD = Reach(
@@ -108,6 +106,8 @@ WRONG_CLOCKS = Reach(
     "placement, clocks that jump",
     lambda scenario: scenario.rules is not None and any(isinstance(fault, faults.ClockJump) for fault in scenario.faults),
 )
+LARGE_CLUSTERS = Reach("large clusters", lambda scenario: True, LARGE)
+FOUR_INITIAL_NODES = Reach("large clusters, four initial nodes", lambda scenario: scenario.limits.nodes == 4, LARGE)
 CLOCKS = Reach("alarms", lambda scenario: any(work.space == "clock" for work in scenario.work))
 LONE_ALARMS = Reach("alarms of unused documents", lambda scenario: any(work.key == "lone0" for work in scenario.work))
 KIOSKS = Reach("functions that answer", lambda scenario: any(work.space == "kiosk" for work in scenario.work))

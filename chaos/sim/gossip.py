@@ -1,6 +1,6 @@
 """Gossip for a simulated node: the real protocol core, with datagrams and streams over the simulated links.
 
-Only runs with a membership scenario (`chaos.sim.days`) use gossip. The placement controller then acts on it, as on a real node.
+Only runs in which nodes join or leave use gossip. The placement controller then acts on it, as on a real node.
 Datagrams are lost on partitioned links, and at the rate that the scenario sets. `chaos.gossip` has a separate simulator for
 large clusters and for the guarantees of gossip itself.
 """

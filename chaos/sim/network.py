@@ -120,7 +120,8 @@ class Network:
         self.tell_barred: Callable[[NodeId, NodeId], None] = lambda node, by: None
         """Called when a removed node dials a node that has fenced it."""
         self.dials_on_request = False
-        self.dial_ms = DIAL_MS
+        self.dial_tick_ms = 0.0
+        """If above 0, connections are attempted only at multiples of this time."""
         self.believes: Callable[[NodeId, NodeId], bool] = lambda node, other: True
         """Whether a node accepts another node's credentials."""
         self.links = {
@@ -233,7 +234,7 @@ class Network:
         link.broken = lane
         link.due[lane].clear()
         self._nodes[link.sender].on_disconnected(link.receiver, False)
-        self._clock.after(link.source.uniform(*self.dial_ms), "call", self._dial_lane, link, link.life)
+        self._clock.after(link.source.uniform(*DIAL_MS), "call", self._dial_lane, link, link.life)
 
     def _dial_lane(self, link: Connection, life: int) -> None:
         """Connect the broken lane again. If that fails, the others break too."""
@@ -267,7 +268,10 @@ class Network:
     def _dial_later(self, link: Connection) -> None:
         if not link.dialing:
             link.dialing = True
-            self._clock.after(link.source.uniform(*self.dial_ms), "dial", link)
+            delay_ms = link.source.uniform(*DIAL_MS)
+            if self.dial_tick_ms:
+                delay_ms += -(self._clock.now_ms + delay_ms) % self.dial_tick_ms
+            self._clock.after(delay_ms, "dial", link)
 
     def dial(self, link: Connection) -> None:
         """Try to connect."""

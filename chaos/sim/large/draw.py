@@ -25,12 +25,13 @@ from cluster.placement.rules import PlacementRules
 
 LARGE_MARKS: Final = ("nodes_joined", "placement_evens_out", "placement_inherited", "placement_rebuilds")
 """The rare events that these seeds should reach."""
-NODES: Final = (25, 25, 27, 30, 32, 36, 41, 50)
+NODES: Final = (25, 25, 25, 25, 26, 26, 27, 28, 30, 32, 38, 50)
+"""Most seeds have few nodes, because the number of connections is quadratic."""
 HEARTBEAT_MS: Final = 500.0
-LASTS_MS: Final = 12_000.0
+LASTS_MS: Final = 9_000.0
 GROWTH_MS: Final = 300.0
 """Most nodes ask to join within this time."""
-FAULTS_MS: Final = (1_000.0, 5_000.0)
+FAULTS_MS: Final = (1_000.0, 3_000.0)
 """The range of times at which faults begin. Early ones interrupt rebalancing."""
 BOUNDS: Final = (
     Bound("core.placement.agent", "INTERVAL_MS", 200.0),
@@ -56,7 +57,7 @@ def draw_large(seed: int) -> Scenario:
     work = Workload(streams.named("workload"), clients).draw()
     return Scenario(
         seed,
-        _limits(streams, clients, initial, shards=source.randint(8, 14)),
+        _limits(streams, clients, initial, shards=source.randint(6, 10)),
         clients,
         tuple(sorted(_faults(streams.named("large/faults"), members, clients), key=lambda fault: fault.start_ms)),
         tuple(replace(each, at_ms=each.at_ms * LASTS_MS / SAFETY_MS) for each in work),
@@ -78,6 +79,7 @@ def _limits(streams: Streams, clients: int, nodes: int, shards: int) -> Limits:
         drift=(1.0,) * nodes,
         skew_ms=(0.0,) * nodes,  # a node with a wrong clock may not join
         entry_cost_ms=0.0,
+        append_bytes_max=1 << 20,
         cache_bytes_max=1 << 20,
         snapshot_chunk_bytes=CHUNK_BYTES,
         operation_timeout_ms=streams.named("large/patience").choice((PATIENT_MS, election_ms)),

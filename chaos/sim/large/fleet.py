@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
     from chaos.sim.world import World
 
-REDIAL_MS: Final = (50.0, 600.0)
-"""The range of delays between attempts to connect. Hundreds of connections are down while a zone is."""
+DIAL_TICK_MS: Final = 500.0
+"""Connections are opened in batches, because every turn with a new connection costs a round of heartbeats."""
 
 
 class Fleet(Observer):
@@ -35,7 +35,7 @@ class Fleet(Observer):
         """The cluster's nodes, as saved on the disk of each node that has joined."""
         self._loop = SimulatedLoop(world)
         world.network.dials_on_request = True
-        world.network.dial_ms = REDIAL_MS
+        world.network.dial_tick_ms = DIAL_TICK_MS
         for name in self._members.keys() - self._known.keys():
             world.nodes[name].lost = "it has not joined yet"
 
