@@ -395,7 +395,7 @@ class UnaryCall:
         gateways: list[NodeId] | None = None,
     ) -> None:
         self._world = world
-        self._gateways = gateways or world.names
+        self._gateways = gateways or world.fleet.joined or world.names
         self._on_reply = on_reply
         self._source = source
         self._operation = operation

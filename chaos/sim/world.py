@@ -277,6 +277,7 @@ class World:
         self.space_settings = SpaceSettings(self)
         self.placement = PlacementEvents(self)
         self.story = StoryRunner(self)
+        self.fleet = Fleet(self)
         self.splits = Splits(self)
         self.crowd = Crowd(self)
         self.archiving = Archiving(self)
@@ -362,7 +363,7 @@ class World:
             Newcomers(self),
             Copies(self),
             FailureDomains(self),
-            Fleet(self),
+            self.fleet,
             Orphans(self),
             BusyLoops(self),
             self.trust,

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from chaos.sim.bounds import Bound
-from chaos.sim.faults import SAFETY_MS, ClientBreak, Crash, Fault, LeaderCrash, Partition
+from chaos.sim.faults import SAFETY_MS, Crash, Fault, LeaderCrash, Partition
 from chaos.sim.large.plan import LargePlan, Member
 from chaos.sim.network import SILENCE_MS
 from chaos.sim.randomness import Streams
@@ -59,7 +59,7 @@ def draw_large(seed: int) -> Scenario:
         seed,
         _limits(streams, clients, initial, shards=source.randint(6, 10)),
         clients,
-        tuple(sorted(_faults(streams.named("large/faults"), members, clients), key=lambda fault: fault.start_ms)),
+        tuple(sorted(_faults(streams.named("large/faults"), members), key=lambda fault: fault.start_ms)),
         tuple(replace(each, at_ms=each.at_ms * LASTS_MS / SAFETY_MS) for each in work),
         sites=False,
         bounds=BOUNDS,
@@ -101,7 +101,7 @@ def _members(source: random.Random, initial: int) -> tuple[Member, ...]:
     return tuple(members)
 
 
-def _faults(source: random.Random, members: tuple[Member, ...], clients: int) -> Iterator[Fault]:
+def _faults(source: random.Random, members: tuple[Member, ...]) -> Iterator[Fault]:
     """Draw the outage of a host or zone, and in some seeds a partition and a crash of the controller."""
     period, power_cut = _period(source), source.random() < 0.5
     for node in _domain(source, members):
@@ -113,9 +113,6 @@ def _faults(source: random.Random, members: tuple[Member, ...], clients: int) ->
         yield Partition(*_period(source), tuple(source.choice((outward + inward, outward, inward))), SILENCE_MS)
     if source.random() < 0.3:
         yield LeaderCrash(*_period(source), SYSTEM_SHARD, "anywhere", 1.0)
-    for client in range(clients):  # otherwise clients would use only the initial nodes
-        at_ms = round(source.uniform(*FAULTS_MS))
-        yield ClientBreak(at_ms, at_ms, client)
 
 
 def _period(source: random.Random) -> tuple[float, float]:

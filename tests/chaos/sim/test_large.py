@@ -1,0 +1,46 @@
+"""Tests the suite of large clusters."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from chaos.mutants.hunt import MUTANTS
+from chaos.sim.large.draw import draw_large
+from chaos.sim.large.plan import Member
+from chaos.sim.run import run
+from chaos.sim.scenario import Scenario, node_names, resized
+
+
+def miniature(nodes: int) -> Scenario:
+    """A short run without faults that starts with four nodes on three hosts. A whole seed is too expensive for CI."""
+    drawn = draw_large(1)
+    assert drawn.large is not None
+    members = tuple(Member(name, "z", f"h{at % 3}", 0.0 if at >= 4 else None) for at, name in enumerate(node_names(nodes)))
+    return replace(
+        drawn,
+        limits=replace(resized(drawn.limits, 4), shards=3),
+        faults=(),
+        work=tuple(each for each in drawn.work if each.at_ms < 1_000.0),
+        large=replace(drawn.large, members=members, lasts_ms=1_000.0),
+    )
+
+
+def test_seeds_have_25_to_50_nodes() -> None:
+    sizes = [draw_large(seed).nodes for seed in range(20)]
+    assert (min(sizes), max(sizes)) == (25, 50)
+
+
+@pytest.mark.slow
+def test_nodes_join_and_receive_replicas() -> None:
+    outcome = run(miniature(9))
+    assert not outcome.violation
+    assert outcome.marks["nodes_joined"] == 5
+    assert outcome.marks["placement_evens_out"]
+
+
+@pytest.mark.slow
+def test_a_system_shard_that_depends_on_one_host_is_detected() -> None:
+    with MUTANTS["placement_keeps_four_voters"].planted():
+        assert run(miniature(4)).checker == "failure domains"
