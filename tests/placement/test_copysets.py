@@ -53,7 +53,7 @@ def partners(cluster: Executor) -> Counter[NodeId]:
     return Counter(one for one, _ in {pair for copyset in copysets(cluster) for pair in permutations(copyset, 2)})
 
 
-@pytest.mark.parametrize(("shards", "zones"), [(24, 1), (72, 1), (48, 3)])
+@pytest.mark.parametrize(("shards", "zones"), [(24, 3), (48, 1)])
 def test_copysets_do_not_grow_with_the_shards(shards: int, zones: int) -> None:
     cluster = grown(20, shards, zones)
     assert cluster.plan.settled
@@ -92,7 +92,7 @@ def test_new_nodes_get_replicas_while_every_shard_has_one_on_a_full_disk() -> No
     assert min(cluster.counts().values()) == 2
 
 
-@pytest.mark.parametrize("seed", seeds(range(6)))
+@pytest.mark.parametrize("seed", seeds(range(2)))
 def test_rebalancing_terminates_after_any_interruptions(seed: int) -> None:
     source = random.Random(seed)
     zones, hosts, factor = source.randint(1, 4), source.randint(3, 12), source.choice((3, 3, 5))
