@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from chaos.checkers import own_writes
 from chaos.sim import bounds, faults, remains
-from chaos.sim.batch import ORDINARY, SCRIPTED, Suite
+from chaos.sim.batch import LARGE, ORDINARY, SCRIPTED, Suite
 from chaos.sim.days import Story
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
@@ -109,6 +109,8 @@ WRONG_CLOCKS = Reach(
     "placement, clocks that jump",
     lambda scenario: scenario.rules is not None and any(isinstance(fault, faults.ClockJump) for fault in scenario.faults),
 )
+LARGE_CLUSTERS = Reach("large clusters", lambda scenario: True, LARGE)
+FOUR_INITIAL_NODES = Reach("large clusters, four initial nodes", lambda scenario: scenario.limits.nodes == 4, LARGE)
 CLOCKS = Reach("alarms", lambda scenario: any(work.space == "clock" for work in scenario.work))
 LONE_ALARMS = Reach("alarms of unused documents", lambda scenario: any(work.key == "lone0" for work in scenario.work))
 KIOSKS = Reach("functions that answer", lambda scenario: any(work.space == "kiosk" for work in scenario.work))

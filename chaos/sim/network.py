@@ -120,6 +120,8 @@ class Network:
         self.tell_barred: Callable[[NodeId, NodeId], None] = lambda node, by: None
         """Called when a removed node dials a node that has fenced it."""
         self.dials_on_request = False
+        self.dial_tick_ms = 0.0
+        """If above 0, connections are attempted only at multiples of this time."""
         self.believes: Callable[[NodeId, NodeId], bool] = lambda node, other: True
         """Whether a node accepts another node's credentials."""
         self.links = {
@@ -266,7 +268,10 @@ class Network:
     def _dial_later(self, link: Connection) -> None:
         if not link.dialing:
             link.dialing = True
-            self._clock.after(link.source.uniform(*DIAL_MS), "dial", link)
+            delay_ms = link.source.uniform(*DIAL_MS)
+            if self.dial_tick_ms:
+                delay_ms += -(self._clock.now_ms + delay_ms) % self.dial_tick_ms
+            self._clock.after(delay_ms, "dial", link)
 
     def dial(self, link: Connection) -> None:
         """Try to connect."""

@@ -34,6 +34,7 @@ from chaos.checkers.consensus import Consensus
 from chaos.checkers.copies import Copies
 from chaos.checkers.elections import Elections
 from chaos.checkers.erasures import Erasures as Erased
+from chaos.checkers.failure_domains import FailureDomains
 from chaos.checkers.files import Files
 from chaos.checkers.flows import Flows
 from chaos.checkers.fresh_instances import FreshInstances
@@ -81,6 +82,7 @@ from chaos.sim.following import Following
 from chaos.sim.gateway import Stream
 from chaos.sim.impatience import Impatience
 from chaos.sim.injector import Injector
+from chaos.sim.large.fleet import Fleet
 from chaos.sim.late_deployment import LateDeployment
 from chaos.sim.late_items import LateItems
 from chaos.sim.late_repeats import LateRepeats
@@ -276,6 +278,7 @@ class World:
         self.space_settings = SpaceSettings(self)
         self.placement = PlacementEvents(self)
         self.story = StoryRunner(self)
+        self.fleet = Fleet(self)
         self.splits = Splits(self)
         self.crowd = Crowd(self)
         self.archiving = Archiving(self)
@@ -360,6 +363,8 @@ class World:
             OldHistory(self),
             Newcomers(self),
             Copies(self),
+            FailureDomains(self),
+            self.fleet,
             Orphans(self),
             BusyLoops(self),
             HeartbeatRates(self),
