@@ -39,6 +39,7 @@ pyproject.toml).
     stubs/            generates typed clients from the schema of a document type
     replay/           replays a document's history to inspect or verify past states
     restore/          rebuilds a node's data from the archive of a lost cluster
+    transfer/         exports a space to a file, and imports exports, JSON Lines and CSV
     simulate/         runs a document in a test, without a cluster
     workers/          worker functions, which answer asks from documents
     chaos/            the API for writing chaos tests of documents

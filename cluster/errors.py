@@ -275,7 +275,10 @@ class DocumentDeleted(RejectedError):
 
 
 class DocumentExists(RejectedError):
-    """A document with this key already exists."""
+    """A document with this key already exists.
+
+    same: set if an import finds the document that it would have created.
+    """
 
 
 class DocumentFrozen(RejectedError):

@@ -67,6 +67,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     space_restore_fields.py  `moot space restore-fields`
     space_explain.py       `moot space explain`
     space_schema.py        `moot space schema`
+    space_transfer.py      `moot space export`, `import`
     space_fork.py          `moot space fork`
     space_settings.py      `moot space settings`
     space_usage.py         `moot space usage`, `fund`
@@ -84,6 +85,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
 
     bench.py               `moot bench`
     bench_peers.py         `moot bench peers`
+    bench_transfer.py      `moot bench transfer`
     bench_rooms.py         `moot bench rooms`
     bench_scale.py         `moot bench scale`
     chaos.py               `moot chaos sim`, `shrink`, `mutants`

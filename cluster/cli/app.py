@@ -50,6 +50,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "space_restore_fields": "restore-fields",
             "space_explain": "explain",
             "space_schema": "schema",
+            "space_transfer": "export import",
             "space_fork": "fork",
             "space_usage": "usage fund",
             "space_settings": "settings",
@@ -134,6 +135,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "bench": "send flood runaways strangers watch recover failover gossip idle aggregate query grow "
             "links services crowd tally http views steps wasm",
             "bench_peers": "peers",
+            "bench_transfer": "transfer",
             "bench_rooms": "rooms",
             "bench_scale": "scale",
         },

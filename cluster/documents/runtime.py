@@ -82,6 +82,8 @@ The payload holds the epoch and the majority's digest chain.
 """
 FORK_CHANNEL = "-fork"
 """Creates the document from an earlier state of another document. The payload holds that state."""
+IMPORT_CHANNEL = "-import"
+"""The channel of the command that creates a document from an exported state."""
 ERASE_CHANNEL = "-erase"
 """Erases the document or its history at an operator's request. The payload holds the reason."""
 ADDED_CHANNEL = "-added"

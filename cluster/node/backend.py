@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from cluster.gateway.backend import Deliver, Follow
@@ -103,6 +104,26 @@ class NodeBackend:
     @property
     def ready(self) -> bool:
         return self._ready()
+
+
+async def run_batch(loop: NodeLoop, operations: list[Operation], timeout_ms: float) -> list[Reply]:
+    """Run operations with distinct IDs on one stream, and return the replies that arrive in time, in any order."""
+    replies: list[Reply] = []
+    complete = asyncio.Event()
+
+    def deliver(events: list[Reply | Delta]) -> None:
+        replies.extend(event for event in events if isinstance(event, Reply))
+        if len(replies) >= len(operations):
+            complete.set()
+
+    stream = NodeStream(loop, deliver)
+    try:
+        stream.submit(operations)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(complete.wait(), timeout_ms / 1000)
+        return replies
+    finally:
+        stream.close()
 
 
 async def run_operation(

@@ -208,8 +208,8 @@ def _skips_epochs(command: Any) -> bool:
 
 
 def begins(command: Any) -> bool:
-    """Return whether a command can be a document's first. A fork starts at the index at which it was taken."""
-    return bool(command.position.index == 1 or command.kind == admin_pb2.COMMAND_KIND_FORK)
+    """Return whether a command can be a document's first. A fork or import starts at the index at which it was taken."""
+    return bool(command.position.index == 1 or command.kind in (admin_pb2.COMMAND_KIND_FORK, admin_pb2.COMMAND_KIND_IMPORT))
 
 
 def _ended(command: Any) -> bool:

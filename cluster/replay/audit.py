@@ -32,7 +32,7 @@ from cluster.replay.timeline import states, steps
 from cluster.replay.verify import Replay
 from cluster.replay.what_if import WhatIf
 
-BY_HAND: Final = ("repair", "thaw", "fork", "erase")
+BY_HAND: Final = ("repair", "thaw", "fork", "import", "erase")
 """The command kinds with which operators create or change a document without running its code."""
 SAYING: Final = ("create", "send", "answer")
 """The command kinds that carry a payload from their sender."""
@@ -140,6 +140,8 @@ def reason_of(row: dict[str, Any]) -> str:
     order = msgspec.json.decode(row["payload"])
     if row["kind"] == "fork":
         return "{source} at {position[0]}.{position[1]}".format_map(order)
+    if row["kind"] == "import":
+        return "imported"
     reason: str = order["reason"]
     return reason
 

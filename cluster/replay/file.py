@@ -25,8 +25,8 @@ from cluster.v1 import admin_pb2
 FORMAT: Final = 1
 KINDS: Final = {kind.public_name: kind for kind in CommandKind}
 
-CODE_BRINGING: Final = (1, 7, 11, 12)
-"""The command kinds that set a document's code, as numbered in admin.proto: create, upgrade, thaw, fork."""
+CODE_BRINGING: Final = (1, 7, 11, 12, 18)
+"""The command kinds that set a document's code, as numbered in admin.proto: create, upgrade, thaw, fork, import."""
 
 
 class _Place(msgspec.Struct):

@@ -98,7 +98,7 @@ def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProg
     for place, row in enumerate(exported["commands"]):
         if row["kind"] == "delete" and row["code"] == Code.OK.name:
             code, found = "", None
-        if row["code"] != Code.OK.name or row["kind"] not in ("create", "upgrade", "thaw", "fork"):
+        if row["code"] != Code.OK.name or row["kind"] not in ("create", "upgrade", "thaw", "fork", "import"):
             continue
         if row["kind"] == "upgrade" and code:
             before, after = replay.program(code), replay.program(row["code_hash"])

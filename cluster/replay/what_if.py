@@ -22,7 +22,7 @@ from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind
 OWN_ALARMS_MAX: Final = 10_000
 """The maximum number of alarms that may fire without appearing in the log."""
 _ALL: Final = 1 << 30
-_ALWAYS_RUN: Final = (CommandKind.THAW, CommandKind.FORK, CommandKind.HEAL)
+_ALWAYS_RUN: Final = (CommandKind.THAW, CommandKind.FORK, CommandKind.IMPORT, CommandKind.HEAL)
 
 
 class WhatIf(Replay):

@@ -32,7 +32,7 @@ from cluster.storage.keys import document_of
 PORTION_BYTES = 1024 * 1024
 """The maximum size of the entries or checkpoints in one request to a node, unless a single one is larger."""
 _LOST_SINCE = "the archived commands since then will be lost"
-_CREATIONS = (CommandKind.CREATE, CommandKind.FORK)
+_CREATIONS = (CommandKind.CREATE, CommandKind.FORK, CommandKind.IMPORT)
 
 
 class ArchiveSource:

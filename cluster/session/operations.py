@@ -39,10 +39,12 @@ class Kind(enum.IntEnum):
     QUERY = 20
     ERASE = 21
     UPLOAD = 22
+    EXPORT = 23
+    IMPORT = 24
 
 
 COMMAND_KINDS = frozenset(
-    (Kind.CREATE, Kind.SEND, Kind.DELETE, Kind.ANSWER, Kind.REPAIR, Kind.THAW, Kind.FORK, Kind.DELIVER, Kind.ERASE)
+    (Kind.CREATE, Kind.SEND, Kind.DELETE, Kind.ANSWER, Kind.REPAIR, Kind.THAW, Kind.FORK, Kind.IMPORT, Kind.DELIVER, Kind.ERASE)
 )
 """The operations that go through the log. All others are read-only."""
 
@@ -158,7 +160,8 @@ class Operation(Struct, array_like=True, gc=False):
     # Set by the leader for its own use: the shard's time when the operation arrived.
     arrived_ms = cast(int, _Alias("epoch"))
 
-    # LIST
+    # LIST, and EXPORT without a key. With a key, EXPORT reads one document, or the chunk `hash/number` in `channel`. Clients
+    # can send neither EXPORT nor IMPORT, whose payload is an ImportOrder.
     prefix = cast(str, _Alias("channel"))
     page_token = cast(bytes, _Alias("payload"))
     page_size = cast(int, _Alias("credit"))

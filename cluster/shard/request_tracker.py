@@ -60,7 +60,7 @@ from cluster.shard.slewed_clock import SlewedClock
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
-READ_KINDS = frozenset((Kind.READ, Kind.WATCH, Kind.ARGUMENTS, Kind.PRESENT, Kind.LIST, Kind.QUERY, Kind.UPLOAD))
+READ_KINDS = frozenset((Kind.READ, Kind.WATCH, Kind.ARGUMENTS, Kind.PRESENT, Kind.LIST, Kind.EXPORT, Kind.QUERY, Kind.UPLOAD))
 CONSISTENCIES = frozenset(Consistency)
 
 FEW = 8

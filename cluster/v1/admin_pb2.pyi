@@ -242,6 +242,8 @@ class _CommandKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_CommandKi
     """A replica diverged from the majority, and the document started a new epoch. The payload identifies the command at which the
     replica diverged.
     """
+    COMMAND_KIND_IMPORT: _CommandKind.ValueType  # 18
+    """The document was created by an import. The payload contains its state."""
 
 class CommandKind(_CommandKind, metaclass=_CommandKindEnumTypeWrapper):
     """The kind of a command in a document's history."""
@@ -286,6 +288,8 @@ COMMAND_KIND_HEAL: CommandKind.ValueType  # 17
 """A replica diverged from the majority, and the document started a new epoch. The payload identifies the command at which the
 replica diverged.
 """
+COMMAND_KIND_IMPORT: CommandKind.ValueType  # 18
+"""The document was created by an import. The payload contains its state."""
 Global___CommandKind: _TypeAlias = CommandKind  # noqa: Y015
 
 class _Remedy:
@@ -4246,6 +4250,381 @@ class ThawDocumentResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ThawDocumentResponse: _TypeAlias = ThawDocumentResponse  # noqa: Y015
+
+@_typing.final
+class ExportDocumentsRequest(_message.Message):
+    """Request message for `AdminService.ExportDocuments`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    LIMIT_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The name of the space."""
+    page_token: _builtins.str
+    """The token from the previous page, or empty for the first page."""
+    limit: _builtins.int
+    """The maximum number of documents. The default and upper bound is 256."""
+    key: _builtins.str
+    """If set, only this document is returned, if it exists."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        page_token: _builtins.str = ...,
+        limit: _builtins.int = ...,
+        key: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "limit", b"limit", "page_token", b"page_token", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExportDocumentsRequest: _TypeAlias = ExportDocumentsRequest  # noqa: Y015
+
+@_typing.final
+class ExportDocumentsResponse(_message.Message):
+    """Response message for `AdminService.ExportDocuments`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DOCUMENTS_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    """The token for the next page, or empty after the last page."""
+    @_builtins.property
+    def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___ExportedDocument]:
+        """The documents. A page can be empty even if it is not the last."""
+
+    def __init__(
+        self,
+        *,
+        documents: _abc.Iterable[Global___ExportedDocument] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "next_page_token", b"next_page_token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExportDocumentsResponse: _TypeAlias = ExportDocumentsResponse  # noqa: Y015
+
+@_typing.final
+class ExportedDocument(_message.Message):
+    """A document in an export."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    CODE_HASH_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    FROZEN_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    """The document's key."""
+    code_hash: _builtins.bytes
+    """The hash of the bundle that the document runs."""
+    state: _builtins.bytes
+    """All fields, including private ones and pending work, as MessagePack."""
+    frozen: _builtins.bool
+    """Whether the document is frozen until an operator repairs it."""
+    problem: _builtins.str
+    """Why the document cannot be exported. If set, the only other field is `key`."""
+    @_builtins.property
+    def position(self) -> _documents_pb2.Position:
+        """The position of the state."""
+
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        position: _documents_pb2.Position | None = ...,
+        code_hash: _builtins.bytes = ...,
+        state: _builtins.bytes = ...,
+        frozen: _builtins.bool = ...,
+        problem: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "frozen", b"frozen", "key", b"key", "position", b"position", "problem", b"problem", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExportedDocument: _TypeAlias = ExportedDocument  # noqa: Y015
+
+@_typing.final
+class ExportFileRequest(_message.Message):
+    """Request message for `AdminService.ExportFile`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DOCUMENT_FIELD_NUMBER: _builtins.int
+    HASH_FIELD_NUMBER: _builtins.int
+    CHUNK_FIELD_NUMBER: _builtins.int
+    hash: _builtins.str
+    """The file's SHA-256 hash, in hexadecimal."""
+    chunk: _builtins.int
+    """The number of the chunk, counting from 0."""
+    @_builtins.property
+    def document(self) -> _documents_pb2.Document:
+        """The document."""
+
+    def __init__(
+        self,
+        *,
+        document: _documents_pb2.Document | None = ...,
+        hash: _builtins.str = ...,
+        chunk: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk", b"chunk", "document", b"document", "hash", b"hash"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExportFileRequest: _TypeAlias = ExportFileRequest  # noqa: Y015
+
+@_typing.final
+class ExportFileResponse(_message.Message):
+    """Response message for `AdminService.ExportFile`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DATA_FIELD_NUMBER: _builtins.int
+    data: _builtins.bytes
+    """The chunk. All chunks but the last have 256 KiB."""
+    def __init__(
+        self,
+        *,
+        data: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExportFileResponse: _TypeAlias = ExportFileResponse  # noqa: Y015
+
+@_typing.final
+class ImportDocumentsRequest(_message.Message):
+    """Request message for `AdminService.ImportDocuments`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    DOCUMENTS_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The name of the space."""
+    @_builtins.property
+    def documents(self) -> _containers.RepeatedCompositeFieldContainer[Global___ImportedDocument]:
+        """At most 512 documents. With none, the call only checks that the caller can import."""
+
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        documents: _abc.Iterable[Global___ImportedDocument] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["documents", b"documents", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ImportDocumentsRequest: _TypeAlias = ImportDocumentsRequest  # noqa: Y015
+
+@_typing.final
+class ImportedDocument(_message.Message):
+    """A document to import."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class UploadsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    KEY_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    CODE_HASH_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    FROZEN_FIELD_NUMBER: _builtins.int
+    UPLOADS_FIELD_NUMBER: _builtins.int
+    ARGUMENTS_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    """The document's key."""
+    state: _builtins.bytes
+    """The state, as in `ExportedDocument`, at most 8 MiB. If it is empty, the constructor runs with `arguments`."""
+    code_hash: _builtins.bytes
+    """The hash of the bundle that the document runs."""
+    index: _builtins.int
+    """The index of the exported position, from which the new document continues."""
+    frozen: _builtins.bool
+    """Whether the document is frozen until an operator repairs it."""
+    arguments: _builtins.bytes
+    """The constructor's arguments, as a JSON object."""
+    @_builtins.property
+    def uploads(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The upload ID of each large file that the state references, by hash."""
+
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        state: _builtins.bytes = ...,
+        code_hash: _builtins.bytes = ...,
+        index: _builtins.int = ...,
+        frozen: _builtins.bool = ...,
+        uploads: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        arguments: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arguments", b"arguments", "code_hash", b"code_hash", "frozen", b"frozen", "index", b"index", "key", b"key", "state", b"state", "uploads", b"uploads"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ImportedDocument: _TypeAlias = ImportedDocument  # noqa: Y015
+
+@_typing.final
+class ImportDocumentsResponse(_message.Message):
+    """Response message for `AdminService.ImportDocuments`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESULTS_FIELD_NUMBER: _builtins.int
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    principal: _builtins.str
+    """The caller, whom constructors see as the sender."""
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___ImportResult]:
+        """One result for each document, in the order of the request."""
+
+    def __init__(
+        self,
+        *,
+        results: _abc.Iterable[Global___ImportResult] | None = ...,
+        principal: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["principal", b"principal", "results", b"results"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ImportDocumentsResponse: _TypeAlias = ImportDocumentsResponse  # noqa: Y015
+
+@_typing.final
+class ImportResult(_message.Message):
+    """The result of importing one document. No field is set if the document was created."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EXISTED_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    RETRYABLE_FIELD_NUMBER: _builtins.int
+    existed: _builtins.bool
+    """Whether the document already exists. For a `state`, it must have that state or have been imported from it."""
+    reason: _builtins.str
+    """The reason of the error, if the import failed."""
+    message: _builtins.str
+    """The message of that error."""
+    retryable: _builtins.bool
+    """Whether the document should be sent again."""
+    def __init__(
+        self,
+        *,
+        existed: _builtins.bool = ...,
+        reason: _builtins.str = ...,
+        message: _builtins.str = ...,
+        retryable: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["existed", b"existed", "message", b"message", "reason", b"reason", "retryable", b"retryable"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ImportResult: _TypeAlias = ImportResult  # noqa: Y015
+
+@_typing.final
+class ImportFileRequest(_message.Message):
+    """Request message for `AdminService.ImportFile`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DOCUMENT_FIELD_NUMBER: _builtins.int
+    UPLOAD_FIELD_NUMBER: _builtins.int
+    SIZE_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
+    upload: _builtins.str
+    """The upload ID: 32 random hexadecimal digits."""
+    size: _builtins.int
+    """The size of the file."""
+    offset: _builtins.int
+    """The offset of the chunk."""
+    data: _builtins.bytes
+    """The chunk. All chunks but the last have 256 KiB."""
+    @_builtins.property
+    def document(self) -> _documents_pb2.Document:
+        """The document."""
+
+    def __init__(
+        self,
+        *,
+        document: _documents_pb2.Document | None = ...,
+        upload: _builtins.str = ...,
+        size: _builtins.int = ...,
+        offset: _builtins.int = ...,
+        data: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "document", b"document", "offset", b"offset", "size", b"size", "upload", b"upload"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ImportFileRequest: _TypeAlias = ImportFileRequest  # noqa: Y015
+
+@_typing.final
+class ImportFileResponse(_message.Message):
+    """Response message for `AdminService.ImportFile`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ImportFileResponse: _TypeAlias = ImportFileResponse  # noqa: Y015
 
 @_typing.final
 class ForkDocumentRequest(_message.Message):

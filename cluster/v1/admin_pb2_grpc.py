@@ -245,6 +245,26 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.ThawDocumentRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.ThawDocumentResponse.FromString,
                 _registered_method=True)
+        self.ExportDocuments = channel.unary_unary(
+                '/cluster.v1.AdminService/ExportDocuments',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.ExportDocumentsRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.ExportDocumentsResponse.FromString,
+                _registered_method=True)
+        self.ExportFile = channel.unary_unary(
+                '/cluster.v1.AdminService/ExportFile',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.ExportFileRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.ExportFileResponse.FromString,
+                _registered_method=True)
+        self.ImportDocuments = channel.unary_unary(
+                '/cluster.v1.AdminService/ImportDocuments',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.ImportDocumentsRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.ImportDocumentsResponse.FromString,
+                _registered_method=True)
+        self.ImportFile = channel.unary_unary(
+                '/cluster.v1.AdminService/ImportFile',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.ImportFileRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.ImportFileResponse.FromString,
+                _registered_method=True)
         self.ForkDocument = channel.unary_unary(
                 '/cluster.v1.AdminService/ForkDocument',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.ForkDocumentRequest.SerializeToString,
@@ -690,6 +710,37 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ExportDocuments(self, request, context):
+        """Returns a page of a space's documents with their complete states. Each page is a linearizable read of one shard. Page
+        tokens are valid on every node, and across splits and failovers.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ExportFile(self, request, context):
+        """Returns a chunk of a document's large file. Returns NOT_FOUND if the document does not reference the file.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ImportDocuments(self, request, context):
+        """Creates documents, each independently of the others. Existing documents are never changed, so the call is idempotent.
+        Returns INVALID_ARGUMENT while the cluster may contain nodes of a release before 0.4.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ImportFile(self, request, context):
+        """Uploads the next chunk of a large file for a document that is about to be imported. After an error with reason
+        UPLOAD_LOST, start over with a new upload ID.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ForkDocument(self, request, context):
         """Creates a document from a past state of another document, as one command. The constructor and the gate do not run, and the
         alarms and asks in the copied state stay inactive. Returns ALREADY_EXISTS if the key is in use. Returns INVALID_ARGUMENT
@@ -1039,6 +1090,26 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.ThawDocument,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.ThawDocumentRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.ThawDocumentResponse.SerializeToString,
+            ),
+            'ExportDocuments': grpc.unary_unary_rpc_method_handler(
+                    servicer.ExportDocuments,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.ExportDocumentsRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.ExportDocumentsResponse.SerializeToString,
+            ),
+            'ExportFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.ExportFile,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.ExportFileRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.ExportFileResponse.SerializeToString,
+            ),
+            'ImportDocuments': grpc.unary_unary_rpc_method_handler(
+                    servicer.ImportDocuments,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.ImportDocumentsRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.ImportDocumentsResponse.SerializeToString,
+            ),
+            'ImportFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.ImportFile,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.ImportFileRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.ImportFileResponse.SerializeToString,
             ),
             'ForkDocument': grpc.unary_unary_rpc_method_handler(
                     servicer.ForkDocument,
@@ -2261,6 +2332,114 @@ class AdminService:
             '/cluster.v1.AdminService/ThawDocument',
             cluster_dot_v1_dot_admin__pb2.ThawDocumentRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.ThawDocumentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ExportDocuments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/ExportDocuments',
+            cluster_dot_v1_dot_admin__pb2.ExportDocumentsRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.ExportDocumentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ExportFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/ExportFile',
+            cluster_dot_v1_dot_admin__pb2.ExportFileRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.ExportFileResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ImportDocuments(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/ImportDocuments',
+            cluster_dot_v1_dot_admin__pb2.ImportDocumentsRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.ImportDocumentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ImportFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/ImportFile',
+            cluster_dot_v1_dot_admin__pb2.ImportFileRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.ImportFileResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -28,6 +28,7 @@ ALLOWED = {
         "shard.proposals.asks": "requests for workers",
         "shard.reads.subscribers": "exports for documents that link",
         "shard.reads.reader.Reader._count": "partial aggregates for the node that merges them",
+        "shard.reads.reader.Reader._export": "whole documents, for owners and operators",
         "shard.reads.reader.Reader._part": "a part of a file, for a gateway that has checked the caller's view",
         "shard.system.program": "the view of the system document",
     },
@@ -64,6 +65,7 @@ ALLOWED = {
         "replay.other_values": "operators' tools",
         "shard.held_values": "defaults in the code",
         "simulate.document": "arguments in tests",
+        "transfer.cells": "integers in the user's own file",
         "workers.functions": "results of workers",
     },
 }

@@ -123,7 +123,7 @@ def test_pure_layers_ask_the_operating_system_nothing() -> None:
 
 
 def test_coroutines_live_only_at_the_edges() -> None:
-    edges = {"http2", "transport", "gateway", "node", "cli", "local", "client", "overview", "web", "workers"}
+    edges = {"http2", "transport", "gateway", "node", "cli", "local", "client", "overview", "transfer", "web", "workers"}
     edges.add("examples")  # flows of documents look like coroutines, and are none
     found = [
         f"{name_of(path)}:{node.lineno}"

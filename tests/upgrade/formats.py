@@ -88,6 +88,8 @@ _SINCE_4 = {
     **dict.fromkeys(("AbortQuery", "AbortReply", "DocumentCheckpoint.aborted_ms"), "0.4.0: only with log semantics 4"),
     **dict.fromkeys(("SetMaintenanceRequest.host", "Maintenance.host"), "0.4.0: used only while no older node is connected"),
     "stuck read": "0.4.0: older releases neither read nor write it",
+    **dict.fromkeys(("*Kind.IMPORT", "import order", "DocumentCheckpoint.imported"), "0.4.0: only with log semantics 4"),
+    **dict.fromkeys(("Kind.EXPORT", "export page"), "0.4.0: requested only while all nodes know it"),
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
     "CommandKind.HEAL": "0.4.0: only in entries of semantics 4, which older releases refuse",
@@ -277,6 +279,7 @@ INTERNAL: Mapping[str, str] = {
     "cluster.shard.split": "a plan inside one process",
     "cluster.shard.system.nodes:Registration": "the fields that `Register` and `Join` share; both have samples",
     "cluster.simulate.kit": "between a project's tests and `moot testkit`",
+    "cluster.transfer.export_file": "a JSON Lines file with its own version; tests/transfer has a sample",
     "cluster.web": "`moot dev`: its page and its server are of one release",
 }
 """Types that are no format: a folder or module with everything in it, or `module:Type`."""
@@ -514,6 +517,13 @@ def _links() -> Iterator[Format]:
     yield _json("link update", LOG, update)
 
 
+def _transfers() -> Iterator[Format]:
+    """Exports and imports; not in releases before 0.4."""
+    with suppress(AttributeError):
+        yield _json("import order", LOG, at("cluster.shard.apply.imports:ImportOrder"))
+        yield _json("export page", PEER, at("cluster.shard.reads.export_pages:ExportPage"))
+
+
 def _heals() -> Iterator[Format]:
     """The command that raises the epoch of a diverged document, and the reports that a node stores."""
     try:
@@ -678,6 +688,7 @@ def formats() -> list[Format]:
         _json("shown blob", PEER, at("cluster.gateway.codec:ShownBlob")),
         *_calls(),
         *_links(),
+        *_transfers(),
         *_items(),
         *_erasures(),
         *_heals(),

@@ -216,7 +216,7 @@ class Streams:
             elif kind in _OF_WATCHES and self._is_live(number, operation):
                 self._schedule.parts_called = True
                 self.live.submit(number, operation)
-            elif kind == Kind.LIST:
+            elif kind == Kind.LIST or (not operation.key and kind == Kind.EXPORT):
                 self._submit_list(number, stream, operation, groups)
             elif kind == Kind.UNWATCH:
                 unsent = opening.pop(operation.id, [])
@@ -819,7 +819,8 @@ class Streams:
     ) -> None:
         """Route a listing to the shard that its page token points to. Listings traverse shards in hash order."""
         try:
-            check_may_list(self._metadata, self._programs, operation.space, operation.principal)
+            if operation.kind == Kind.LIST:  # AdminService authorizes exports
+                check_may_list(self._metadata, self._programs, operation.space, operation.principal)
             listing = listing_of(operation.page_token, self._router.map)
         except ClusterError as error:
             self.reply(number, Reply(operation.id, 0, 0, b"", failure_for_clients(error)))

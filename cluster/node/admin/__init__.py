@@ -23,6 +23,7 @@
 | `settings.py` | reads and changes the settings of spaces |
 | `account.py` | the document type that tracks a space's balance |
 | `documents.py` | reads the history of a document, and inspects, repairs, thaws, forks or erases it |
+| `transfer.py` | exports and imports the documents and files of a space |
 | `faults.py` | reports halted shards, diverged documents and failures of document code |
 | `runaways.py` | reports parked and frozen documents, and isolates a parked command |
 | `chaos.py` | injects faults into the node, if its settings allow that |

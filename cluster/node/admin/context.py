@@ -25,6 +25,7 @@ from cluster.node.membership.membership import NodeStatus
 from cluster.node.membership.shared_secrets import SharedSecrets
 from cluster.node.peer_packets import PeerPackets
 from cluster.node.system_document import Ask, SystemDocumentClient
+from cluster.session.operations import Operation, Reply
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import Shard, ShardMap
@@ -80,6 +81,10 @@ class Security:
     secrets: OwnSecrets | None = None
 
 
+async def no_replies(operations: list[Operation], timeout_ms: float) -> list[Reply]:
+    return []
+
+
 async def no_metrics() -> Mapping[str, float]:
     return {}
 
@@ -111,6 +116,7 @@ class AdminContext:
     explain_node: returns the evidence on which gossip bases its opinion of whether a node is alive.
     ask: sends an operation to the leader of its document's shard.
     ask_node: sends an operation to a node.
+    ask_batch: like `ask`, for many operations. It returns the replies that arrive in time.
     leaders: calls the leader of a shard.
     handler_failures: the recent failures on this node, oldest first.
     peer_refusals: returns the peers for which either side rejects the connection, with the reasons.
@@ -142,6 +148,7 @@ class AdminContext:
     ask_node: AskNode
     leaders: LeaderCalls
     handler_failures: Sequence[HandlerFailure]
+    ask_batch: Callable[[list[Operation], float], Awaitable[list[Reply]]] = no_replies
     peer_refusals: Callable[[], Mapping[NodeId, str]] = dict
     versions: Callable[[], Mapping[NodeId, int]] = dict
     node_metrics: Callable[[], Awaitable[Mapping[str, float]]] = no_metrics

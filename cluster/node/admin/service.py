@@ -34,6 +34,7 @@ from cluster.node.admin import (
     spaces,
     splits,
     status,
+    transfer,
     upgrade,
 )
 from cluster.node.admin.context import AdminContext, Row
@@ -81,6 +82,7 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "GetSpace": spaces.get_space,
     "ReadHistory": documents.read_history,
     "InspectDocument": documents.inspect_document,
+    "ImportFile": transfer.import_file,
     "Checkpoint": documents.checkpoint,
     "ListHalted": faults.list_halted,
     "PoisonCommand": faults.poison_command,
@@ -101,6 +103,9 @@ METHODS_WITH_PRINCIPAL: Final[dict[str, Callable[[AdminContext, Row, str], Await
     "GetStatus": status.get_status,
     "RepairDocument": documents.repair_document,
     "ThawDocument": documents.thaw_document,
+    "ExportDocuments": transfer.export_documents,
+    "ExportFile": transfer.export_file,
+    "ImportDocuments": transfer.import_documents,
     "ForkDocument": documents.fork_document,
     "EraseDocument": documents.erase_document,
     "RecordRecovery": recovery.record_recovery,

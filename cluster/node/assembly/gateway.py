@@ -23,7 +23,7 @@ from cluster.node.assembly.core import Core
 from cluster.node.assembly.network import Network
 from cluster.node.assembly.services import Services
 from cluster.node.assembly.storage import Storage
-from cluster.node.backend import NodeBackend, run_operation
+from cluster.node.backend import NodeBackend, run_batch, run_operation
 from cluster.node.call_times import CallTimes
 from cluster.node.loop import monotonic_ms
 from cluster.node.membership.membership import Membership
@@ -152,6 +152,7 @@ def build_gateway(
         system_document=network.system_document,
         ask=ask,
         ask_node=ask_node,
+        ask_batch=partial(run_batch, loop),
         leaders=LeaderCalls(loop, ask),
         handler_failures=core.handler_failures.recent,
         peer_refusals=lambda: network.transport.refusals,

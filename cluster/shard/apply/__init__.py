@@ -17,4 +17,5 @@ heals        raises a document's epoch after one of its replicas was outvoted
 erasures     erases a document or its history
 shelving     offloads idle documents to the archive and reloads them
 forks        creates a document from a past state of another one
+imports      creates a document from an exported state
 """

@@ -17,6 +17,7 @@ from cluster.documents.runtime import (
     ERASE_CHANNEL,
     FORK_CHANNEL,
     HTTP_CHANNEL,
+    IMPORT_CHANNEL,
     MISSING_CHANNEL,
     REPAIR_CHANNEL,
     THAW_CHANNEL,
@@ -25,7 +26,7 @@ from cluster.documents.state.spellings import readable, respelled
 from cluster.errors import InvalidPayload, UnknownDocument
 from cluster.ids import DocumentId, check_channel, check_key, check_space
 from cluster.session.operations import Operation
-from cluster.shard.apply import erasures, forks, thaws
+from cluster.shard.apply import erasures, forks, imports, thaws
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
@@ -147,6 +148,14 @@ def thaw(leader: Leader, operation: Operation) -> Draft:
     leader.code_of(operation)  # raises unless the document exists
     code_hash, payload = thaws.check_order(leader.find(operation), operation.payload, leader.programs)
     return Draft(THAW_CHANNEL, payload, code_hash)
+
+
+def import_(leader: Leader, operation: Operation) -> Draft:
+    check_space(operation.space)
+    check_key(operation.key)
+    target, live = DocumentId(operation.space, operation.key), leader.find(operation)
+    code_hash, payload = imports.check_order(target, live, operation.payload, leader.metadata, leader.programs)
+    return Draft(IMPORT_CHANNEL, payload, code_hash)
 
 
 def fork(leader: Leader, operation: Operation) -> Draft:

@@ -71,6 +71,7 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     healed: the first and last epoch of the latest sequence of epochs in which only a heal separates each epoch from the next
     (`cluster.shard.apply.heals`). Omitted if the document was never healed.
     aborted_ms: the times of recently aborted commands (`cluster.shard.apply.aborts`). Omitted if there are none.
+    imported: the digest of the import that created the document (`cluster.shard.apply.imports`). Omitted if there was none.
     """
 
     format: int
@@ -93,6 +94,7 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     last_row: tuple[int, int] | None = None
     healed: tuple[int, int] | None = None
     aborted_ms: tuple[int, ...] = ()
+    imported: bytes = b""
 
     @property
     def runs(self) -> bool:
@@ -177,7 +179,7 @@ class LiveDocument:
 
     pack: the archive object that holds a cold document's state and sessions. Only the code that applies entries or checks for
     divergence sees cold documents (see `DocumentCache.find`).
-    last_row, healed, aborted_ms: see `DocumentCheckpoint`.
+    last_row, healed, aborted_ms, imported: see `DocumentCheckpoint`.
     heard: the deduplication table, or None until another document has sent a message.
 
     These fields are local to the node and are not part of the checkpoint:
@@ -212,6 +214,7 @@ class LiveDocument:
         "healed",
         "heard",
         "id",
+        "imported",
         "index",
         "instance",
         "last_row",
@@ -249,6 +252,7 @@ class LiveDocument:
         self.parting: tuple[Item, ...] = ()
         self.healed: tuple[int, int] | None = None
         self.aborted_ms: tuple[int, ...] = ()
+        self.imported = b""
         self.chain = NO_CHAIN
         self.applied_through = 0
         self.replay_through = 0
@@ -284,6 +288,7 @@ class LiveDocument:
         live.upgraded_index = record.upgraded_index
         live.upgrade_failed = record.upgrade_failed
         live.aborted_ms = record.aborted_ms
+        live.imported = record.imported
         live.take_sent(record)
         live.applied_through = live.replay_through = record.applied_through
         if record.runs:
@@ -304,6 +309,7 @@ class LiveDocument:
         self.index = index
         self.frozen = ""
         self.aborted_ms = ()
+        self.imported = b""
         self.upgraded_index = 0
         self.upgrade_failed = 0
         self.code_revision = 0
@@ -380,6 +386,7 @@ class LiveDocument:
         if self.instance is not None and self.instance.outbox is not None:
             self.parting += tuple(map(self._marked, self.instance.outbox.all()))
         self.instance = self.program = None
+        self.imported = b""
 
     def _marked(self, item: Item) -> Item:
         """Return an outgoing message, flagged as `cut` if commands may have been lost since it was sent."""
@@ -450,6 +457,8 @@ class LiveDocument:
         """
         heard = ((), 0) if self.heard is None else (self.heard.stored(), self.heard.forgets)
         shown = self.show()
+        if self.imported:
+            return (*heard, self.parting, shown or b"", "", None, self.healed, self.aborted_ms, self.imported)
         if self.aborted_ms:
             return (*heard, self.parting, shown or b"", "", None, self.healed, self.aborted_ms)
         if self.healed is not None:

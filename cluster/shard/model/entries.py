@@ -44,6 +44,7 @@ class Rules(NamedTuple):
     erases_frozen: an erasure runs even on a replica that has frozen the document.
     keeps_split_plans: the late report of an earlier split does not cancel the shard's next split.
     isolates: leaders may log the isolation or abort of a command.
+    imports: leaders may log imports.
     heals: leaders may log heals.
     """
 
@@ -58,10 +59,11 @@ class Rules(NamedTuple):
     erases_frozen: bool = True
     keeps_split_plans: bool = True
     isolates: bool = True
+    imports: bool = True
     heals: bool = True
 
 
-_RULES_3 = Rules(keeps_split_plans=False, isolates=False, heals=False)
+_RULES_3 = Rules(keeps_split_plans=False, isolates=False, imports=False, heals=False)
 _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
@@ -108,6 +110,7 @@ class CommandKind(enum.IntEnum):
     UNSHELVE = 17
     ERASE = 18
     HEAL = 19
+    IMPORT = 20
 
     @property
     def public_name(self) -> str:
@@ -137,6 +140,11 @@ def sender_in(principal: str) -> str:
 def is_document(principal: str) -> bool:
     """Whether this principal represents a document."""
     return principal.startswith(_DOCUMENT) and principal.endswith(DOCUMENTS)
+
+
+def importer_of(space: str) -> str:
+    """Return the principal that uploads the files of documents before they are imported. Clients cannot use it."""
+    return f"import:{space}{DOCUMENTS}"
 
 
 FILES = "files@moot"

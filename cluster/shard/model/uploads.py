@@ -5,7 +5,8 @@ limits of the space and the uploader. A stalled upload is dropped along with its
 
 Invariant: at most UPLOADS_MAX uploads are in progress, and no principal has more than UNNAMED_BYTES_MAX of unreferenced data on
 the node, so an unauthenticated client cannot fill a disk. A principal's additional uploads never take a node's last slots or
-the last of a document's quota.
+the last of a document's quota. An owner's import is exempt from the quotas, because it uploads all of a document's files
+before it references any.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from cluster.documents.state.blob import BLOB_BYTES_MAX
 from cluster.errors import InvalidRequest, Overloaded, StorageFull, TooLarge, UploadLost
 from cluster.session.operations import Operation
 from cluster.shard.messages.files import Hold
+from cluster.shard.model.entries import importer_of
 from cluster.shard.model.files import Files, Name
 from cluster.shard.model.settings import FILE_BYTES, FILES_BYTES, SpaceSettings
 from cluster.storage.engine import Batch
@@ -79,6 +81,18 @@ class Uploads:
             raise InvalidRequest(f"a file of at most {BLOB_BYTES_MAX} bytes must be sent inline with its message")
         if self._files.no_room:
             raise StorageFull(self._files.no_room, retry_after_ms=1000)
+        own = [upload.size for upload in self._open.values() if upload.who == who]
+        if who != importer_of(operation.space):
+            self._check_quotas(operation, named, set_by, sum(own))
+        if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_place(batch, now_ms, is_first=not own):
+            raise Overloaded("too many files are being uploaded", retry_after_ms=RETRY_MS, bound="uploads_max")
+        receipt = self._files.new_receipt()
+        self._files.store.begin(batch, receipt)
+        self._open[(name, operation.upload)] = _Upload(who, size, receipt, now_ms)
+
+    def _check_quotas(self, operation: Operation, named: Mapping[str, int], set_by: SpaceSettings | None, own: int) -> None:
+        """Raise TooLarge if an upload would exceed a quota. `own` is the size of the principal's uploads in progress."""
+        name, size, who = (operation.space, operation.key), operation.size, operation.principal
         file_max = FILE_BYTES if set_by is None or set_by.file_bytes_max is None else set_by.file_bytes_max
         if size > file_max:
             raise TooLarge(f"the file has {size} bytes, but the space allows at most {file_max}", limit="file_bytes_max")
@@ -88,7 +102,6 @@ class Uploads:
         free = files_max - sum({**named, **promised}.values()) - arriving - size
         if free < 0:
             raise TooLarge(f"a document's files must not exceed {files_max} bytes in total", limit="files_bytes_max")
-        own = [upload.size for upload in self._open.values() if upload.who == who]
         unnamed = self._files.unnamed_in(name, who)
         unnamed += sum(upload.size for (document, _), upload in self._open.items() if document == name and upload.who == who)
         if unnamed and unnamed + size > free:
@@ -97,17 +110,12 @@ class Uploads:
                 "before uploading more",
                 limit="unnamed_bytes_max",
             )
-        if self._files.unnamed[who] + sum(own) + size > UNNAMED_BYTES_MAX:
+        if self._files.unnamed[who] + own + size > UNNAMED_BYTES_MAX:
             raise TooLarge(
                 f"{who} recently uploaded {self._files.unnamed[who]} bytes that no document references; send those files in a "
                 "message before uploading more",
                 limit="unnamed_bytes_max",
             )
-        if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_place(batch, now_ms, is_first=not own):
-            raise Overloaded("too many files are being uploaded", retry_after_ms=RETRY_MS, bound="uploads_max")
-        receipt = self._files.new_receipt()
-        self._files.store.begin(batch, receipt)
-        self._open[(name, operation.upload)] = _Upload(who, size, receipt, now_ms)
 
     def _find_place(self, batch: Batch, now_ms: float, *, is_first: bool) -> bool:
         """Whether another upload may start, if necessary by evicting a stalled one. `is_first` means that its principal has no

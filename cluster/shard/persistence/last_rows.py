@@ -35,7 +35,7 @@ from cluster.shard.persistence.old_history import stands_at
 from cluster.storage.engine import Batch
 from cluster.storage.history import HistoryStore, StoredCommands
 
-_BEGINNINGS = frozenset((CommandKind.CREATE, CommandKind.FORK))
+_BEGINNINGS = frozenset((CommandKind.CREATE, CommandKind.FORK, CommandKind.IMPORT))
 
 
 def last_row(history: HistoryStore, document: DocumentId, chain: bytes) -> StoredCommands | None:

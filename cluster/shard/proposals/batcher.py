@@ -47,7 +47,7 @@ from cluster.session.failures import failure_of
 from cluster.session.identity import IDENTITY_BYTES
 from cluster.session.operations import Cause, Failure, Kind, Operation, Reply
 from cluster.session.table import Answer, Verdict
-from cluster.shard.apply import forks
+from cluster.shard.apply import forks, imports
 from cluster.shard.apply.answers import DENIED_BY, Origin, of_stranger, reply_to_verdict
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.apply.drafts import NO_PARAMETERS, check_handler
@@ -538,12 +538,14 @@ class Batcher:
         return command
 
     def _check_files(self, command: LogCommand) -> None:
-        """Validate the files that a message or a forked document references. Propagates errors from `UploadedFiles`."""
+        """Validate the files that a message, fork or import references. Propagates errors from `UploadedFiles`."""
         name = (command.space, command.key)
         if command.kind in _NAMES_FILES and (named := uploads_in(command.payload)):
             self._files.check(name, named, self._now_ms)
         elif command.kind == CommandKind.FORK and (copied := files_of(forks.order_of(command.payload).state)):
             self._files.copy(name, command.principal, copied, self._now_ms)
+        elif command.kind == CommandKind.IMPORT and (named := imports.uploads_of(command.payload)):
+            self._files.check(name, named, self._now_ms)
 
     @property
     def _files(self) -> UploadedFiles:

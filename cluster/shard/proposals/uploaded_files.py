@@ -78,8 +78,20 @@ class UploadedFiles:
             settings = self._settings.by_space.get(operation.space)
             self._uploads.begin(operation, blobs.files, settings, turn.batch, now_ms)
             return b'{"upload":"%b"}' % operation.upload.encode()
+        return self._take_chunk(operation, turn, now_ms)
+
+    def take_imported(self, operation: Operation, turn: ReadyBuilder, now_ms: float) -> bytes:
+        """Like `take`, for a document that is about to be imported."""
+        if operation.offset >= 0:
+            return self._take_chunk(operation, turn, now_ms)
+        self._usage.check(operation.space)
+        self._uploads.begin(operation, {}, None, turn.batch, now_ms)
+        return b'{"upload":"%b"}' % operation.upload.encode()
+
+    def _take_chunk(self, operation: Operation, turn: ReadyBuilder, now_ms: float) -> bytes:
         if operation.payload:
-            self._usage.charge_read(*live.id, operation.principal, len(operation.payload) // BYTES_PER_STEP)
+            steps = len(operation.payload) // BYTES_PER_STEP
+            self._usage.charge_read(operation.space, operation.key, operation.principal, steps)
         hold = self._uploads.take(operation, turn.batch, now_ms)
         if hold is None:
             return b'{"upload":"%b"}' % operation.upload.encode()

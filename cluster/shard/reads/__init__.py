@@ -4,6 +4,7 @@ reader           serves reads, and queues them until leadership is confirmed
 fanout           sends deltas to viewers
 subscribers      sends exported values to the documents that link to them
 items            serves queries about messages between documents
+export_pages     builds the pages of a space export
 viewers          individual viewers and watch groups
 watched          the viewer state of one watched document
 presence         the ephemeral values that a document's connections share

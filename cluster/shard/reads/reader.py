@@ -31,7 +31,7 @@ from cluster.errors import (
     UnknownDocument,
     UnknownRoute,
 )
-from cluster.ids import Position, Principal, check_key
+from cluster.ids import DocumentId, Position, Principal, check_key
 from cluster.payloads import Payload, Relayed, Stateless, Unredacted
 from cluster.session.failures import failure_of
 from cluster.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency, Kind, Operation, Reply, code_name
@@ -41,7 +41,7 @@ from cluster.shard.messages.items import ITEM_CHANNELS
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.causes import cause_of
 from cluster.shard.model.document import LiveDocument, decode_record
-from cluster.shard.model.entries import DOCUMENTS, FILES, SUBSCRIBER
+from cluster.shard.model.entries import DOCUMENTS, FILES, SUBSCRIBER, importer_of
 from cluster.shard.model.epochs import epoch_after
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
@@ -49,7 +49,7 @@ from cluster.shard.model.read_observer import NO_OBSERVER, ReadObserver
 from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.persistence.cache import DocumentCache, Shelved
 from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
-from cluster.shard.reads import items
+from cluster.shard.reads import export_pages, items
 from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.fanout import LARGE_BYTES, Fanout
 from cluster.shard.reads.subscribers import Subscribers
@@ -173,6 +173,9 @@ class Reader:
         try:
             if operation.kind == Kind.LIST:
                 reply = self._list(operation)
+            elif operation.kind == Kind.EXPORT:
+                unanswered.met_large = True
+                reply = self._export_chunk(operation) if operation.channel else self._export(operation)
             elif operation.kind == Kind.QUERY:
                 counted = self._count(stream, operation, unanswered)
                 if counted is None:
@@ -322,6 +325,9 @@ class Reader:
 
     def _upload(self, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> Reply:
         """Handle one step of a file upload to a document."""
+        if operation.principal == importer_of(operation.space):
+            self._cache.check_owned(operation.space, operation.key)
+            return Reply(operation.id, payload=Stateless(self._files.take_imported(operation, turn, now_ms)))
         live = self._living(operation, now_ms, unanswered)
         assert live.instance is not None, "the document exists"
         who = Principal.parse(operation.principal)
@@ -423,14 +429,7 @@ class Reader:
         limit = operation.page_size or 100
         if not 1 <= limit <= LIST_PAGE_MAX:
             raise InvalidRequest(f"the page size must be between 1 and {LIST_PAGE_MAX}, not {limit}")
-        try:
-            after = base64.b64decode(operation.page_token, altchars=b"-_", validate=True).decode()
-        except ValueError as error:
-            raise InvalidRequest("invalid page token") from error
-        if operation.prefix:
-            check_key(operation.prefix)
-        if operation.shard_end not in (-1, self._cache.interval[1]):  # otherwise a partial listing would look complete
-            raise self._cache.moved_away(f"shard with hashes up to {operation.shard_end - 1:08x}")
+        after = self._page_start(operation)
         documents: list[dict[str, str | int]] = []
         more = ""
         looked_at = size = 0
@@ -452,6 +451,39 @@ class Reader:
                         more = base64.urlsafe_b64encode(key.encode()).decode()
                         break
         return Reply(operation.id, 0, 0, Stateless(msgspec.json.encode({"documents": documents, "next_page_token": more})))
+
+    def _export(self, operation: Operation) -> Reply:
+        """Return a page of complete documents, or the one document that the operation names."""
+        space, key = operation.space, operation.key
+        if key:
+            self._cache.check_owned(space, key)
+            rows, last = [(key, self._cache.stored(DocumentId(space, key)) or b"")], True
+        else:
+            most = export_pages.PAGE_DOCUMENTS
+            limit = operation.page_size if 0 < operation.page_size < most else most
+            rows, last = self._rows(space, "", self._page_start(operation), limit)
+        page = export_pages.page_of(self._cache, space, rows, last=last)
+        return Reply(operation.id, payload=Unredacted(msgspec.json.encode(page)))
+
+    def _export_chunk(self, operation: Operation) -> Reply:
+        """Serve a chunk of a file, provided that the document references it. All spaces share one file store."""
+        live = self._cache.find(operation.space, operation.key)
+        hash, _, part = operation.channel.partition("/")
+        if live is None or hash not in dict(live.waiting.files) or not part.isdecimal():
+            raise UnknownBlob
+        return self._part(operation)
+
+    def _page_start(self, operation: Operation) -> str:
+        """Validate a request for a page, and return the key after which it starts."""
+        try:
+            after = base64.b64decode(operation.page_token, altchars=b"-_", validate=True).decode()
+        except ValueError as error:
+            raise InvalidRequest("invalid page token") from error
+        if operation.prefix:
+            check_key(operation.prefix)
+        if operation.shard_end not in (-1, self._cache.interval[1]):  # otherwise a partial listing would look complete
+            raise self._cache.moved_away(f"shard with hashes up to {operation.shard_end - 1:08x}")
+        return after
 
     def _rows(self, space: str, prefix: str, after: str, count: int) -> tuple[list[tuple[str, bytes]], bool]:
         """Return the next checkpoints in key order, up to `LIST_BYTES_MAX`, and whether they are the last ones.

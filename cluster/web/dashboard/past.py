@@ -182,7 +182,9 @@ async def _opened(target: DocumentId, ask: Ask, inspected: Any) -> Past:
         return Past(target, ask, {"document": str(target), "commands": [command_row(each) for each in found]}, why_not)
     exported = await exported_from(ask, target)
     first = next(iter(exported["commands"]), None)
-    begins = "record" in exported or (first is not None and (first["position"]["index"] == 1 or first["kind"] == "fork"))
+    begins = "record" in exported or (
+        first is not None and (first["position"]["index"] == 1 or first["kind"] in ("fork", "import"))
+    )
     return Past(target, ask, exported, "" if begins else "the beginning of its history is no longer retained")
 
 

@@ -1,0 +1,125 @@
+"""Imports a document: creates it from a state that was exported, usually by another cluster.
+
+Unlike a fork, an import keeps the document's alarms, asks and flows. The index continues from the exported position, because
+generated IDs and `Text` values contain indexes. The document stores a digest of what was imported, so a repeated import is
+recognized even after the document has changed.
+
+Invariant: an import never changes a document that exists.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from cluster.documents.canonical_json import INTEGER_MAX
+from cluster.documents.execution.blobs import files_of
+from cluster.documents.execution.foreign_state import adopted
+from cluster.documents.runtime import Code, Outcome, Settings
+from cluster.errors import CodeMissing, DocumentExists, InvalidRequest, TooLarge, UploadLost
+from cluster.ids import DocumentId
+from cluster.shard.apply.run import Run
+from cluster.shard.model.decoders import of_json
+from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument
+from cluster.shard.model.entries import RULES
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
+
+STATE_BYTES_MAX: Final = Settings().state_bytes_max
+INDEX_MAX: Final = INTEGER_MAX // 2
+"""The highest index that can be imported, which leaves room for later commands."""
+DIGEST_BYTES: Final = 12
+
+
+class ImportOrder(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The payload of a command that creates a document from an exported state.
+
+    index: the index of the exported position.
+    code: the hash of the state's code, in hexadecimal.
+    frozen: whether the document was waiting for an operator's repair.
+    uploads: the upload ID of each large file, by hash.
+    """
+
+    index: int
+    code: str
+    state: bytes
+    frozen: bool = False
+    uploads: dict[str, str] = {}
+
+    @property
+    def digest(self) -> bytes:
+        """A digest of the imported content, which is equal for all attempts."""
+        return blake2b(self.code.encode() + self.state, digest_size=DIGEST_BYTES).digest()
+
+
+order_of: Final = of_json(ImportOrder, InvalidRequest, "invalid import request")
+
+
+def _check_absent(live: LiveDocument | None, order: ImportOrder) -> None:
+    if live is None or live.instance is None:
+        return
+    if live.imported == order.digest or (live.code_hash.hex() == order.code and live.instance.dump() == order.state):
+        raise DocumentExists(f"{live.id} was already imported", same="yes")
+    raise DocumentExists(f"{live.id} already exists with different content, and was left unchanged")
+
+
+# -- the leader ------------------------------------------------------------------------------------------------------------
+
+
+def check_order(
+    document: DocumentId, live: LiveDocument | None, payload: bytes, metadata: MetadataCache, programs: ProgramCache
+) -> tuple[bytes, bytes]:
+    """Validate an import before it is logged, and return its code hash and payload.
+
+    Raises InvalidRequest, TooLarge, DocumentExists or CodeMissing.
+    """
+    order = order_of(payload)
+    if not 0 <= order.index <= INDEX_MAX:
+        raise InvalidRequest(f"the index must be between 0 and {INDEX_MAX}")
+    check_size(order.state)
+    space = metadata.find_space(document.space)
+    code_hash = next((each.code_hash for each in (space.walked if space else ()) if each.code_hash.hex() == order.code), None)
+    if code_hash is None or not RULES[metadata.semantics].imports:  # the requesting node verified both, so this one is lagging
+        raise CodeMissing(f"this node does not know yet that the code of {document} is deployed")
+    order = msgspec.structs.replace(order, state=adopted(programs.get(code_hash), document, order.state))
+    _check_absent(live, order)
+    return code_hash, msgspec.json.encode(order)
+
+
+def check_size(state: bytes) -> None:
+    """Raise TooLarge if a state is too large to import."""
+    if len(state) > STATE_BYTES_MAX:
+        raise TooLarge(f"cannot import a state of {len(state)} bytes: the limit is {STATE_BYTES_MAX}")
+
+
+def uploads_of(payload: bytes) -> list[tuple[str, int, str]]:
+    """Return the hash, size and upload ID of each large file of an import. Raises UploadLost if one has no upload.
+
+    A hash alone does not suffice, because it would give access to the file of another space.
+    """
+    order = order_of(payload)
+    files = files_of(order.state)
+    if files.keys() - order.uploads.keys():
+        raise UploadLost("the document references a file that was not uploaded")
+    return [(hash, size, order.uploads[hash]) for hash, size in files.items()]
+
+
+# -- apply -----------------------------------------------------------------------------------------------------------------
+
+
+def check(live: LiveDocument, run: Run) -> None:
+    """Raise DocumentExists if the document exists."""
+    if live.alive:
+        _check_absent(live, order_of(run.payload))
+
+
+def run(live: LiveDocument, run: Run) -> Outcome:
+    """Create the document. The command takes the index after the exported position."""
+    order, program = order_of(run.payload), run.program(run.command.code_hash)
+    live.begin(program, program.load(live.id, order.state), run.command.code_hash, live.next_epoch, order.index)
+    live.imported = order.digest
+    live.frozen = FREEZE_AFTER_POISON if order.frozen else ""
+    return Outcome(Code.OK, b"null", writes=live.imported)

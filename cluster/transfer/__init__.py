@@ -1,0 +1,14 @@
+"""Moves the documents of a space out of a cluster and into one, in constant memory. See docs/transfer.md.
+
+export_file   the records of an export, and their verification
+state_json    the lossless JSON form of a document's state
+calls         admin calls with retries, and the report of a transfer
+exporting     writes an export
+importing     imports an export
+deployments   exports the code of a space, and deploys it again
+batches       sends documents to the cluster in batches
+text_input    detects the encoding of an input file
+rows          reads the rows of a user's CSV or JSON Lines file
+cells         converts CSV cells to typed values
+row_import    validates those rows against the document class, and imports them
+"""

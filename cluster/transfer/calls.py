@@ -1,0 +1,78 @@
+"""The interfaces of a transfer: admin calls to the cluster, and the report to the user."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+from cluster.errors import ClusterError, OutcomeUnknown, RetryableError
+
+PATIENCE_S: Final = 60.0
+"""How long a step is retried. It covers several elections."""
+PAUSE_S_MIN: Final = 0.05
+PAUSE_S_MAX: Final = 1.0
+
+Admin = Callable[..., Awaitable[Any]]
+"""Calls a method of AdminService, like `Client.admin`."""
+
+
+class Problem(NamedTuple):
+    """The reason why one document was not transferred. `line` is its line in the input, or 0 during an export."""
+
+    line: int
+    key: str
+    cause: str
+
+
+@dataclass(slots=True)
+class Report:
+    """The running totals of a transfer. Problems are passed on instead of stored, because there can be any number of them.
+
+    on_progress: receives the number of documents that have been handled.
+    on_note: receives warnings and assumptions about the input.
+    existing: the number of documents that an import found already present.
+    """
+
+    on_problem: Callable[[Problem], None]
+    on_progress: Callable[[int], None] = lambda count: None
+    on_note: Callable[[str], None] = lambda text: None
+    transferred: int = 0
+    existing: int = 0
+    problems: int = 0
+
+    def refuse(self, line: int, key: str, cause: str) -> None:
+        """Report a document that is not transferred."""
+        self.problems += 1
+        self.on_problem(Problem(line, key, cause))
+
+    def show_progress(self) -> None:
+        self.on_progress(self.transferred + self.existing + self.problems)
+
+
+class Backoff:
+    """Exponential backoff for one step, which gives up PATIENCE_S after the first failure."""
+
+    def __init__(self) -> None:
+        self._until_s: float | None = None
+        self._pause_s = PAUSE_S_MIN
+
+    async def wait(self, error: ClusterError) -> None:
+        """Wait before the next attempt, or raise `error` if the time is up."""
+        now_s = asyncio.get_running_loop().time()
+        self._until_s = self._until_s or now_s + PATIENCE_S
+        if now_s >= self._until_s:
+            raise error
+        await asyncio.sleep(self._pause_s)
+        self._pause_s = min(2 * self._pause_s, PAUSE_S_MAX)
+
+
+async def insist(admin: Admin, method: str, **fields: Any) -> Any:
+    """Make an idempotent call, and retry it after transient errors."""
+    backoff = Backoff()
+    while True:
+        try:
+            return await admin(method, **fields)
+        except (RetryableError, OutcomeUnknown) as error:
+            await backoff.wait(error)

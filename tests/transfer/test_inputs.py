@@ -1,0 +1,120 @@
+"""Tests that imports read files as people save them, and name the line and cause of each refusal."""
+
+from __future__ import annotations
+
+import io
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from cluster.command_errors import WrongUsage
+from cluster.documents.deploy.bundle import code_hash, from_source
+from cluster.transfer import state_json
+from cluster.transfer.calls import Problem, Report
+from cluster.transfer.export_file import is_export, verify
+from cluster.transfer.importing import import_export
+from cluster.transfer.row_import import RowOptions, import_rows
+from cluster.transfer.text_input import as_text
+from cluster.v1 import admin_pb2
+
+BUNDLE = from_source("""
+from datetime import date
+from decimal import Decimal
+from moot import Document, anyone
+
+class Customer(Document):
+    gate = anyone
+    full_name: str = ""
+    price: Decimal = Decimal(0)
+    visits: int = 0
+    active: bool = False
+    born: date | None = None
+    tags: list[str]
+""").encode()
+SAMPLE = Path(__file__).with_name("export-1.jsonl")
+"""An export in version 1 of the format, which later releases must read."""
+DEFAULTS = {"price": "0", "visits": 0, "active": False, "born": None, "tags": []}
+
+
+async def imported(data: bytes, **options: Any) -> tuple[dict[str, Any], list[Problem]]:
+    """Import a file, and return the states that were sent and the refusals."""
+    states: dict[str, Any] = {}
+    problems: list[Problem] = []
+
+    async def admin(method: str, documents: Any = (), **fields: Any) -> Any:
+        states.update({each["key"]: msgspec.msgpack.decode(each["state"]) for each in documents})
+        answers: dict[str, Any] = {
+            "GetSpace": {"timeline": [{"code_hash": code_hash(BUNDLE), "plan": {"percent": 100}}] if rows else []},
+            "GetBundle": {"bundle": BUNDLE},
+            "ImportDocuments": {"principal": "ann@acme", "results": [{}] * len(documents)},
+        }
+        return getattr(admin_pb2, f"{method}Response")(**answers.get(method, {}))
+
+    text, report = as_text(io.BytesIO(data), "", lambda note: None), Report(problems.append)
+    if rows := not is_export(text):
+        await import_rows(admin, "customer", text, RowOptions(**options), report)
+    else:
+        await import_export(admin, "customer", text, verify(text), report)
+    return states, problems
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "cp1252"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        'key,full_name,price,visits\n007,"Zoë\nB",1.50,\n',
+        'Customers;;\r\n\r\nKey;Full Name;Price;\r\n;;;\r\n007;"Zoë\nB";1,50;\r\n',
+        'key\tfull_name\tprice\r007\t"Zoë\nB"\t 1.50',
+        '\r\n{"key": "007", "fields": {"fullName": "Zoë\\nB", "price": "1.50"}}\r\n',
+    ],
+)
+async def test_every_way_of_saving_gives_the_same_document(text: str, encoding: str) -> None:
+    assert await imported(text.encode(encoding)) == ({"007": DEFAULTS | {"full_name": "Zoë\nB", "price": "1.50"}}, [])
+
+
+@pytest.mark.parametrize(
+    ("row", "cause"),
+    [
+        (b"b;x;1.234;", "ambiguous"),
+        (b"b;x;1;01/02/2024", "born"),
+        (b"a;x;1;", "line 2 has the same key"),
+        (b"1,23E+11;x;1;", "rounded"),
+        (b"b;x", "this row has 2"),
+        (b'b;"x;1;', "quoting"),
+        (b"b;\xff;1;", "encoding"),
+    ],
+)
+async def test_a_refusal_names_its_line_and_cause(row: bytes, cause: str) -> None:
+    states, (problem,) = await imported('key;full_name;price;born\na;"é\né";1;\n'.encode() + row)
+    assert (list(states), problem.line) == (["a"], 4)
+    assert cause in problem.cause
+
+
+async def test_options_resolve_ambiguous_numbers_and_unknown_columns() -> None:
+    data = b"id;full_name;price;note\na;x;1.234;y\n"
+    with pytest.raises(WrongUsage, match="line 1: 'note' is not a field"):
+        await imported(data, key="id")
+    assert (await imported(data, key="id", ignored=("note",), decimal=","))[0]["a"]["price"] == "1234"
+
+
+async def test_an_export_of_version_1_is_read() -> None:
+    states, problems = await imported(SAMPLE.read_bytes())
+    assert (len(states), states["007"]["full_name"], problems) == (3, "Zoë Müller", [])
+
+
+def test_an_export_that_is_cut_or_lacks_any_line_is_refused() -> None:
+    whole = SAMPLE.read_text("utf-8")
+    cut = [whole[:end] for end in range(len(whole) - 1)]
+    for damaged in (*cut, *[whole.replace(line, "") for line in whole.splitlines()], whole + whole):
+        with pytest.raises(WrongUsage, match=r"line \d+: the export is damaged"):
+            verify(io.StringIO(damaged))
+
+
+@pytest.mark.parametrize(
+    "value", [b"\xff", b"{}", -(2**63), -0.0, 1e22, {"$map": 1}, {(1, (b"a",)): {2: None}}, {"b": 1, "a": {}}]
+)
+def test_the_json_form_of_a_state_is_lossless(value: object) -> None:
+    state = msgspec.msgpack.encode({"field": value})
+    assert state_json.decode(state_json.encode(state)) == state

@@ -1,0 +1,114 @@
+"""Tests `moot space export` and `import` against a real node, with every kind of state and code history."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.live.processes import LiveCluster, until
+from cluster.documents.deploy.bundle import from_source
+from cluster.errors import UnknownBlob
+from tests.cli.terminal import Finished, called
+
+SOURCE = """
+from datetime import timedelta
+from moot import Blob, Command, Document, Refused, Text, anyone, field, on
+
+class Negative(Refused):
+    pass
+
+class Box(Document, version=1):
+    gate = anyone
+    number: int = field.public(0)
+    online: int = field.public(0)
+    film: Blob | None = None
+    text: Text
+    secrets: dict[tuple[int, str], bytes]
+
+    @on.construct
+    def make(self, ctx: Command, number: int) -> None:
+        if number < 0:
+            raise Negative()
+        self.number = number
+        self.text += "hello"
+        self.secrets[2**60, "a"] = bytes([255])
+        ctx.after(timedelta(days=1), self.ring)
+
+    @on.alarm
+    def ring(self, ctx: Command) -> None:
+        self.number += 1
+
+    @on.message
+    def hang(self, ctx: Command, film: Blob) -> None:
+        self.film = film
+
+    @on.connect
+    def come(self, ctx: Command) -> None:
+        self.online += 1
+
+    @on.disconnect
+    def go(self, ctx: Command) -> None:
+        self.online -= 1
+"""
+
+
+def contents(path: Path) -> list[str]:
+    """The records of an export after its header, without positions."""
+    return sorted(json.dumps(json.loads(line) | {"index": 0}) for line in path.read_text().splitlines()[1:])
+
+
+@pytest.mark.slow
+async def test_a_space_arrives_whole_and_importing_it_again_changes_nothing(tmp_path: Path) -> None:
+    async with LiveCluster(tmp_path / "moot", 1) as live, live.client() as client:
+
+        async def moot(*arguments: str) -> Finished:
+            return await asyncio.to_thread(called, *arguments, "--json", "--address", live.addresses[0], cwd=tmp_path)
+
+        async def imported(*arguments: str) -> tuple[int, int, list[int]]:
+            told = (await moot("space", "import", *arguments)).json
+            assert "error" not in told, told
+            return told["imported"], told["existing"], sorted(each["line"] for each in told["problems"])
+
+        await live.deploy_bundle("box", from_source(SOURCE).encode())
+        (tmp_path / "rows.csv").write_text("key;number\na;1\nb;2\nc;-1\na;4\nd;x\n")
+        assert await imported("box", "rows.csv", "--dry-run") == (2, 0, [4, 5, 6])
+        assert await imported("box", "rows.csv") == (2, 0, [4, 5, 6])
+        film = await client.upload("box", "a", bytes(range(256)) * 2_500)
+        await client.send("box", "a", "hang", {"film": film})
+        with pytest.raises(UnknownBlob):
+            await client.admin("ExportFile", document={"space": "box", "key": "b"}, hash=film.hash)
+        await live.deploy_bundle("box", from_source(SOURCE.replace("version=1", "version=2")).encode())
+        await client.create("box", "withdrawn", {"number": 3})
+        await client.admin("RollbackSpace", space="box")
+        await client.admin("ConfigureSpace", space="box", settings={"file_bytes_max": "0"}, reason="test")
+
+        assert (await moot("space", "export", "box", "box.jsonl")).json["exported"] == 3
+        assert (await moot("space", "export", "box", "box.jsonl")).code == 2, "a file is not replaced without --force"
+        assert await imported("copy", "box.jsonl") == (3, 0, [])
+        await moot("space", "export", "copy", "copy.jsonl")
+        assert contents(tmp_path / "copy.jsonl") == contents(tmp_path / "box.jsonl")
+        assert (await moot("doc", "log", "copy/a", "--export", "log.json")).code == 0
+        assert (await asyncio.to_thread(called, "doc", "replay", "log.json", cwd=tmp_path)).code == 0
+
+        records = [json.loads(line) for line in (tmp_path / "box.jsonl").read_text().splitlines()]
+        ((line, state),) = [(line, each["state"]) for line, each in enumerate(records, 1) if each.get("key") == "b"]
+        next(iter(state["-alarms"].values()))["due"] = 1
+        message = {"to": "late/a", "channel": "hang", "payload": {"$utf8": "{}"}, "then": "", "epoch": 1, "index": 1}
+        message |= {"number": 9, "until": 0, "creates": False, "hops": 0, "defaults": {"$utf8": ""}}
+        state |= {"-outbox": {"#1.9": message}}
+        (tmp_path / "late.jsonl").write_text("\n".join(map(json.dumps, records)))
+        assert await imported("copy", "late.jsonl") == (0, 2, [line]), "a different document is not replaced"
+        assert await imported("late", "late.jsonl") == (3, 0, [])
+
+        async def settled() -> bool:
+            errors: Any = await client.admin("ListSpaceErrors", space="late")
+            return "unknown whether the message ran" in str(errors) and (await client.read("late", "b")).value["number"] == 3
+
+        await until(settled, "the overdue alarm fires, and the message is reported instead of sent", 15)
+        assert await imported("late", "late.jsonl") == (0, 3, []), "a document that changed after its import is recognized"
+        await live.deploy_bundle("other", from_source(SOURCE + "# other\n").encode())
+        assert (await moot("space", "import", "other", "box.jsonl")).json["error"]["reason"] == "OTHER_CODE"
