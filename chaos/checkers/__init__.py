@@ -16,6 +16,7 @@ Raft and apply:
     replicas.py         replicas have identical checkpoints at the same position
     erasures.py         erased data leaves no trace
     files.py            durability and garbage collection of large files
+    transfers.py        exports and imports keep every document and alarm exactly once
     old_history.py      a truncated history stays consistent
     failure_domains.py  no shard needlessly depends on one host or zone
     kept.py             history and code survive moves, splits and node removals

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
 
 ALL = 1 << 30
-BEGINNINGS = (CommandKind.CREATE, CommandKind.FORK, CommandKind.ERASE)
+BEGINNINGS = (CommandKind.CREATE, CommandKind.FORK, CommandKind.IMPORT, CommandKind.ERASE)
 """The kinds of commands that start a history: nothing before them is retained."""
 
 

@@ -45,6 +45,7 @@ settings.py        settings of spaces
 clients.py         the client side of the session protocol
 letting_in.py      authentication
 tracing.py         request tracing
+transfers.py       exports and imports of spaces
 disasters.py       isolations, aborts and recoveries, in scripted disasters
 restores.py        restores, audits and retention, in scripted disasters
 
@@ -90,6 +91,7 @@ from chaos.mutants import (
     storage,
     telling,
     tracing,
+    transfers,
     trust,
     upgrades,
     waiting,
@@ -147,6 +149,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *clients.MUTANTS,
     *letting_in.MUTANTS,
     *tracing.MUTANTS,
+    *transfers.MUTANTS,
     *disasters.MUTANTS,
     *restores.MUTANTS,
 )

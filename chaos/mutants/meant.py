@@ -69,6 +69,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "clients": ("exactly once", "order", "answers", "hanging", "liveness"),
     "letting_in": ("access",),
     "tracing": ("traces",),
+    "transfers": ("transfers",),
     "disasters": ("owners", "states", "meanings", "losses", "repairs", "archives"),
     "restores": ("states", "meanings", "losses", "archives"),
 }

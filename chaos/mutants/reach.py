@@ -203,6 +203,7 @@ LATE_SURVIVORS = Reach(
 OLD_HISTORY = Reach("old history", lambda scenario: scenario.history_ms < math.inf)
 ARCHIVED_HISTORY = Reach("archives, old history", lambda scenario: ARCHIVES.reaches(scenario) and OLD_HISTORY.reaches(scenario))
 OPERATOR_EDITS = Reach("operator edits", lambda scenario: scenario.operator_edits)
+TRANSFERS = Reach("transfers", lambda scenario: scenario.transfers)
 ERASURES = Reach("erasures", lambda scenario: scenario.erasures)
 RESTORED_ERASURES = Reach(
     "erasures, restores",

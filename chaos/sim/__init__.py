@@ -58,6 +58,7 @@ Clients and operators:
     operator_edits.py       repairs and forks documents
     erasures.py             erases documents or their history
     uploading.py            clients that upload large files
+    transfers.py            exports a space and imports it into another
     orders.py               operator requests with known expected responses
     thaws.py                thaws frozen documents
     splits.py               splits shards

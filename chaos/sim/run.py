@@ -38,7 +38,7 @@ import msgspec
 from chaos.checkers.availability import Availability, availability
 from chaos.checkers.noninterference import Noninterference
 from chaos.checkers.violation import Violation
-from chaos.sim import counted_work, overload, random_documents, remains, uploading
+from chaos.sim import counted_work, overload, random_documents, remains, transfers, uploading
 from chaos.sim.bounds import bounded
 from chaos.sim.buggify import end_late_alarms
 from chaos.sim.connection_flood import flood_connections
@@ -75,6 +75,7 @@ from cluster.storage.engine import Family
 OPTIONAL_SPACES = (
     *("club", "hands", "notes", "lobby", "mirror", "echo", "purse", "article", "score"),
     *("till", "work", "dear", "errand", "kiosk", "album", ACCOUNTS),
+    *transfers.SPACES,
 )
 """Deployed only if the scenario uses them."""
 WARM_UP_MS = 30_000.0
@@ -175,6 +176,7 @@ def _outcome(
             violation, checker = "".join(traceback.format_exception(error)[-6:]).strip(), "exceptions"
         finally:
             world.cashiers.end()
+            world.transfers.end()
             world.authored.end()
     detail = detailed or bool(violation)
     return Outcome(
@@ -329,6 +331,7 @@ def _spaces(world: World) -> dict[str, bytes]:
     asked |= {ACCOUNTS} if world.payments.needed else set()
     asked |= {uploading.SPACE} if world.scenario.uploads else set()
     asked |= {counted_work.SPACE} if world.scenario.work_counted else set()
+    asked |= set(transfers.SPACES) if world.scenario.transfers else set()
     asked |= {overload.SPACE} if world.scenario.overload else set()
     spaces = {name: bundle for name, bundle in SPACES.items() if name not in OPTIONAL_SPACES or name in asked}
     if random_documents.SPACE in asked:

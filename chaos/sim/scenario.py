@@ -52,6 +52,7 @@ from chaos.sim.random_documents import RandomDocumentWork
 from chaos.sim.randomness import Streams
 from chaos.sim.rollouts import Rollout, draw_rollouts
 from chaos.sim.store import ArchivePlan, draw_archive
+from chaos.sim.transfers import TRANSFERS
 from chaos.sim.workload import (
     ClockWork,
     ErrandWork,
@@ -204,6 +205,7 @@ class Scenario:
     thaws: whether an operator thaws frozen documents.
     erasures: whether an operator erases documents. This also shortens log retention.
     uploads: whether clients upload large files (`chaos.sim.uploading`).
+    transfers: whether an operator exports a space and imports it (`chaos.sim.transfers`).
     placement: events for the placement controller.
     story: a membership scenario, in which machines join, leave or die.
     gateway_partition: whether a gateway is partitioned from a leader after all other faults are healed.
@@ -251,6 +253,7 @@ class Scenario:
     uploads: bool = False
     newest_code_ms: float | None = None
     work_counted: bool = False
+    transfers: bool = False
     flooded: bool = False
     power_cut: bool = False
     bounds: tuple[Bound, ...] = ()
@@ -370,6 +373,7 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
         flows = ErrandWork(streams.named("errand documents"), clients).draw_errands()
         remains = RemainsWork(streams.named("remains"), clients).draw_remains()
         scenario = replace(scenario, work=tuple(sorted((*scenario.work, *flows, *remains), key=lambda each: each.at_ms)))
+        scenario = replace(scenario, transfers=streams.named("exports/whether").random() < TRANSFERS)
     if theme is not Theme.LEASES:
         used = {(work.space, work.key) for work in scenario.work} | set(uploading.ALBUMS if scenario.uploads else ())
         if operator_edits:  # the operator expects an exact position, which an upgrade would advance

@@ -65,7 +65,7 @@ from chaos.checkers.trust import Trust
 from chaos.checkers.upgrades import Upgrades
 from chaos.checkers.violation import Violation
 from chaos.checkers.watches import Watches
-from chaos.sim import late_deployment, remains
+from chaos.sim import late_deployment, remains, transfers
 from chaos.sim.access_changes import AccessChanges
 from chaos.sim.authored import Authored
 from chaos.sim.buggify import Sites
@@ -146,6 +146,7 @@ SPACES: dict[str, bytes] = {
     "kiosk": from_path(Path(ledger.__file__).with_name("kiosk.py")).encode(),
     "album": from_path(Path(ledger.__file__).with_name("album.py")).encode(),
     "till": from_path(Path(ledger.__file__).with_name("till.py")).encode(),
+    **dict.fromkeys(transfers.SPACES, from_path(Path(ledger.__file__).with_name("parcel.py")).encode()),
     flows.SPACE: flows.BUNDLE,
     **dict.fromkeys(("work", "dear"), from_path(Path(ledger.__file__).with_name("work.py")).encode()),
     ACCOUNTS: from_path(Path(admin.__file__).with_name("account.py")).encode(),
@@ -272,6 +273,7 @@ class World:
         self.erasures = Erasures(self)
         self.uploading = Uploading(self)
         self.thaws = Thaws(self)
+        self.transfers = transfers.Transfers(self)
         self.payments = Payments(self)
         self.cashiers = Cashiers(self)
         self.overload = Overload(self)
@@ -348,6 +350,7 @@ class World:
             self.watchers,
             self.live_pages,
             self.operator_edits,
+            self.transfers,
             self.payments,
             self.space_settings,
             self.erasures,

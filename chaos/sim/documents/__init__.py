@@ -10,6 +10,7 @@ work.py      takes as long as its messages say    club.py   admits only its memb
 kiosk.py     many questions, for functions that answer
 remains.wat, remains.js   what calls of WebAssembly and of programs leave behind
 leaky.py     a handler that reads what differs between nodes
+parcel.py    exported and imported
 journal.py   the commands that it ran, for runs with disasters
 rooms.py     hidden fields, rows and gates, for runs with two worlds
 novelty.py   deployed late in a run

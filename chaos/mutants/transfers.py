@@ -1,0 +1,34 @@
+"""Mutants in the export and import of spaces."""
+
+from __future__ import annotations
+
+from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import TRANSFERS
+from cluster.shard.apply import forks, imports
+from cluster.shard.model.document import decode_record
+from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.reads import export_pages
+from cluster.shard.reads.export_pages import Exported
+
+MUTANTS, mutant = collector()
+
+
+@mutant("an export reads stored checkpoints, which lack the latest commands", TRANSFERS)
+def export_of_stale_checkpoints(patch: Patch) -> None:
+    def exported(cache: DocumentCache, space: str, key: str, body: bytes) -> Exported | None:
+        document: Exported | None = original(cache, space, key, body)
+        if document is not None and body:
+            document.state = decode_record(body).state or document.state
+        return document
+
+    original = patch.set(export_pages, "exported", exported)
+
+
+@mutant("an import replaces an existing document", TRANSFERS)
+def import_over_a_document(patch: Patch) -> None:
+    patch.set(imports, "_check_absent", lambda live, order: None)
+
+
+@mutant("an import drops pending alarms, as a fork does", TRANSFERS)
+def import_drops_alarms(patch: Patch) -> None:
+    patch.set(imports, "adopted", lambda program, document, state: forks.disarmed(state))

@@ -1,0 +1,150 @@
+"""An operator that exports a space during faults, and imports it into another space with the production code.
+
+The first import is interrupted and then repeated. The target already has a different document under one of the keys, which must
+be the only refusal and must stay unchanged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+from collections.abc import Callable
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import msgspec
+
+from chaos.checkers.transfers import check_export
+from chaos.checkers.violation import Violation
+from chaos.sim.clients import UnaryCall
+from chaos.sim.event_loop import SimulatedLoop
+from chaos.sim.observer import Observer
+from cluster.archive.objects import Objects
+from cluster.core.node_core import NodeCore
+from cluster.errors import ClusterError, DocumentExists, StorageError, Unavailable
+from cluster.gateway.admin import from_dict, to_dict
+from cluster.node.admin.context import AdminContext
+from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
+from cluster.node.system_document import Ask, SystemDocumentClient
+from cluster.session.operations import Kind, Operation, Reply
+from cluster.transfer.calls import Problem, Report
+from cluster.transfer.export_file import verify
+from cluster.transfer.exporting import export_space
+from cluster.transfer.importing import import_export
+from cluster.v1 import admin_pb2
+
+if TYPE_CHECKING:
+    from chaos.sim.world import World
+
+TRANSFERS: Final = 0.08
+"""The share of seeds with a transfer."""
+SPACES: Final = ("parcel", "arrived")
+DOCUMENTS: Final = 8
+TAKEN: Final = "p1"
+OPERATOR: Final = "mover@sim"
+
+
+async def call_admin(core: NodeCore, ask: Ask, archive: Objects | None, method: str, **fields: Any) -> Any:
+    """Run an admin method that transfers use, on a node core that has no admin service."""
+
+    async def run_long(work: Callable[[], Any]) -> Any:
+        return work()
+
+    async def read_archive(question: Callable[[Any], Any]) -> Any:
+        return question(archive)
+
+    async def ask_batch(operations: list[Operation], timeout_ms: float) -> list[Reply]:
+        replies = await asyncio.gather(*[ask(each, timeout_ms) for each in operations])
+        return [msgspec.structs.replace(reply, id=each.id) for each, reply in zip(operations, replies, strict=True)]
+
+    parts = SimpleNamespace(
+        core=core,
+        ask=ask,
+        ask_batch=ask_batch,
+        cluster_id=core.cluster_id.hex(),
+        versions=dict,
+        code=SimpleNamespace(run_long=run_long),
+        system_document=SystemDocumentClient(core, ask),
+        read_archive=None if archive is None else read_archive,
+        security=None,
+    )
+    context, request = cast(AdminContext, parts), to_dict(getattr(admin_pb2, f"{method}Request")(**fields))
+    call = (
+        METHODS[method](context, request) if method in METHODS else METHODS_WITH_PRINCIPAL[method](context, request, OPERATOR)
+    )
+    return from_dict(getattr(admin_pb2, f"{method}Response"), await call)
+
+
+class Transfers(Observer):
+    """A simulated operator that moves the documents of one space to another, if the scenario enables it."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.needed = world.scenario.transfers
+        self._source = world.streams.named("transfers")
+        self._loop = SimulatedLoop(world)
+        self._loop.handled = (ClusterError,)
+
+    def begin(self) -> None:
+        self._loop.begin(self._transfer())
+
+    def unfinished(self) -> list[str]:
+        return ["a space is still being transferred"] if self._loop.busy else []
+
+    def end(self) -> None:
+        """Cancel the transfer at the end of a failed run."""
+        self._loop.end_now()
+
+    async def _transfer(self) -> None:
+        source, target = SPACES
+        numbers = {f"p{number}": number for number in range(1, DOCUMENTS + 1)}
+        await asyncio.gather(self._pack(target, TAKEN, -1), *[self._pack(source, *each) for each in numbers.items()])
+        await asyncio.sleep(self._source.choice((0.0, 1.5)))  # idle documents may become cold
+        export = await self._export(source, numbers)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._import(target, export), self._source.expovariate(10.0))
+        await asyncio.sleep(self._source.random())
+        refused = await self._import(target, export)
+        if [each.key for each in refused] != [TAKEN]:
+            raise Violation("transfers", f"the import must refuse only {TAKEN}, but refused {refused}")
+        await self._export(target, numbers | {TAKEN: -1})
+        self.world.marks["transfers"] += 1
+
+    async def _pack(self, space: str, key: str, number: int) -> None:
+        payload = msgspec.json.encode({"number": number, "after_ms": self._source.choice((1, 1, 1_000, 3_000))})
+        for kind, channel, body in ((Kind.CREATE, "", b"{}"), (Kind.SEND, "pack", payload)):
+            operation = Operation(0, kind, space, key, OPERATOR, channel, body)
+            while True:
+                failure = (await self._ask(operation, 0.0)).failure
+                if failure is None or failure.reason == DocumentExists.reason:
+                    break
+                await asyncio.sleep(0.05)
+
+    async def _export(self, space: str, numbers: dict[str, int]) -> str:
+        out = io.BytesIO()
+        await export_space(self._admin, space, out, Report(lambda problem: None), self._source.randint(1, 4))
+        check_export(space, export := out.getvalue().decode(), numbers)
+        return export
+
+    async def _import(self, space: str, export: str) -> list[Problem]:
+        text, refused = io.StringIO(export), list[Problem]()
+        await import_export(self._admin, space, text, verify(text), Report(refused.append), entropy=self._source.randbytes)
+        return refused
+
+    async def _admin(self, method: str, **fields: Any) -> Any:
+        """Call a random node."""
+        node = self.world.nodes[self._source.choice(self.world.names)]
+        if node not in self.world.running() or node.disk.rotten:
+            raise Unavailable(f"{node.name} does not answer")
+        try:
+            return await call_admin(node.core, self._ask, self.world.archiving.store, method, **fields)
+        except StorageError as error:
+            raise Unavailable(f"the disk of {node.name} has failed") from error
+
+    async def _ask(self, operation: Operation, timeout_ms: float) -> Reply:
+        answer: asyncio.Future[Reply] = self._loop.create_future()
+        UnaryCall(
+            self.world, self._source, operation, lambda reply: None if answer.done() else answer.set_result(reply)
+        ).start()
+        return await answer
