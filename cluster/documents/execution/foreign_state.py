@@ -55,7 +55,8 @@ def _check_pending(fields: dict[str, Any]) -> None:
     for id, message in fields.get(OUTBOX_FIELD, {}).items():
         DocumentId.parse(message["to"])
         msgspec.json.decode(message["payload"], type=dict)
-        if id != made_id(message["index"], message["number"]):
+        _check_time(id, message["until"])
+        if min(position := (message["index"], message["number"])) < 0 or id != made_id(*position):
             raise ValueError(f"the ID of message {id} does not match its position")
     for received in fields.get(LINKS_FIELD, {}).values():
         msgspec.json.decode(received["value"] or b"null")

@@ -149,6 +149,8 @@ def _operation(number: int, space: str, document: Row, principal: str) -> Operat
     if not document["state"]:
         return Operation(number, Kind.CREATE, space, key, principal, payload=document["arguments"])
     code, uploads = document["code_hash"].hex(), dict(sorted(document["uploads"].items()))
+    for upload in uploads.values():
+        _check_upload(upload)
     order = ImportOrder(document["index"], code, document["state"], document["frozen"], uploads)
     return Operation(number, Kind.IMPORT, space, key, principal, payload=msgspec.json.encode(order))
 
@@ -165,11 +167,15 @@ def _result(operation: Operation, reply: Reply | None) -> Row:
     return {"reason": failure.reason, "message": failure.message + logged, "retryable": retryable}
 
 
+def _check_upload(upload: str) -> None:
+    if not re.fullmatch(f"[0-9a-f]{{{UPLOAD_DIGITS}}}", upload):
+        raise InvalidRequest(f"the upload ID must have {UPLOAD_DIGITS} hexadecimal digits")
+
+
 async def import_file(context: AdminContext, request: Row) -> Row:
     """AdminService.ImportFile."""
     document, size, offset, data = named_document(request), request["size"], request["offset"], request["data"]
-    if not re.fullmatch(f"[0-9a-f]{{{UPLOAD_DIGITS}}}", request["upload"]):
-        raise InvalidRequest(f"the upload ID must have {UPLOAD_DIGITS} hexadecimal digits")
+    _check_upload(request["upload"])
     if not data or not offset + len(data) <= size <= FILE_BYTES_MAX:
         raise InvalidRequest(f"the chunk must be part of a file of at most {FILE_BYTES_MAX} bytes")
     await _deployed(context, document.space, set())
