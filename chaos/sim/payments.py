@@ -16,9 +16,9 @@ from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.faults import SAFETY_MS
 from chaos.sim.observer import Observer
-from cluster.core.clients.balances import ACCOUNTS
 from cluster.errors import BalanceExhausted, DocumentExists
 from cluster.session.operations import Kind, Operation, Reply
+from cluster.shard.model.usage import ACCOUNTS
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode

@@ -65,10 +65,10 @@ from chaos.sim.scenario import Scenario
 from chaos.sim.steering import steer_pages
 from chaos.sim.workload import Work
 from chaos.sim.world import SPACES, World
-from cluster.core.clients.balances import ACCOUNTS
 from cluster.core.clients.inflight import STANDING_TIMEOUT_MS
 from cluster.errors import CodeMissing
 from cluster.session.operations import COMMAND_KINDS, Kind, Reply
+from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.replica import ShardReplica
 from cluster.storage.engine import Family
 

@@ -107,7 +107,6 @@ from chaos.sim.watchers import Watchers
 from chaos.sim.workload import Work
 from cluster import examples
 from cluster.core import frames
-from cluster.core.clients.balances import ACCOUNTS
 from cluster.core.lanes import Lane
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
@@ -119,6 +118,7 @@ from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.messages.ready import RaftItem
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.replica import ShardReplica
 from cluster.simulate.document import NOON
 from cluster.storage.engine import Batch

@@ -1,6 +1,6 @@
 """The format of erasure markers, which keep an erased document out of restores to any point in time.
 
-A marker outlives every other object that contained the document. It therefore stores only a hash of the document's name, keyed
+A marker outlives every base that contained the document. It therefore stores only a hash of the document's name, keyed
 with the cluster id, which a reader can match only if it already knows the name.
 """
 

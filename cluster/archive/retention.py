@@ -21,10 +21,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import date, timedelta
+from functools import cache
 from itertools import takewhile
 from typing import Final, NamedTuple
 
 from cluster.archive.bases import BaseEnd
+from cluster.archive.erased import ErasedName
 from cluster.archive.files import FileName
 from cluster.archive.history import HistoryName
 from cluster.archive.logs import LogPart
@@ -144,6 +146,28 @@ def needed_for(
     packs = frozenset([pack for base, end in bases.items() if needed.has_base(base) for pack in end.packs])
     settled_ms = min([bases[base].now_ms for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     return needed._replace(packs=packs, packs_day=day_of(settled_ms - 2 * DAY_MS))
+
+
+def outlived_markers(
+    markers: Iterable[ErasedName], needed: Needed, bases: Mapping[BaseName, BaseEnd], old_parts: Iterable[LogPart]
+) -> list[ErasedName]:
+    """Return the erasure markers that precede everything from which their documents could still be restored.
+
+    That includes the bases and logs of the shards from which a marker's shard was split off, which have lower IDs.
+
+    old_parts: the parts of the retained log objects from before `needed.day`. A log from its first entry needs no base.
+    """
+    unbased = [part.shard for part in old_parts if part.shard != SYSTEM_SHARD and part.first <= 1 <= part.last]
+    kept = [(base, end) for base, end in bases.items() if base.shard != SYSTEM_SHARD and needed.has_base(base)]
+
+    @cache
+    def earliest(shard: ShardId) -> tuple[int, int]:
+        if shard not in needed.oldest or any(other <= shard for other in unbased):
+            return 0, 0
+        own = bases[needed.oldest[shard]]
+        return min((base.line, base.point) for base, end in kept if end.start < own.end and own.start < end.end)
+
+    return [each for each in markers if (each.line, each.entry) <= earliest(each.shard)]
 
 
 def _oldest_needed(bases: Mapping[BaseName, BaseEnd], since_ms: int) -> dict[ShardId, BaseName]:

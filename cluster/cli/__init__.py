@@ -71,6 +71,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     space_fork.py          `moot space fork`
     space_settings.py      `moot space settings`
     space_usage.py         `moot space usage`, `fund`
+    space_delete.py        `moot space delete`
 
     doc.py                 `moot doc create`, `send`, `read`, `blob`, `watch`, `list`, `delete`
     doc_history.py         `moot doc inspect`, `log`, `replay`

@@ -54,6 +54,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "space_fork": "fork",
             "space_usage": "usage fund",
             "space_settings": "settings",
+            "space_delete": "delete",
         },
     ),
     "worker": Listed("worker", "Documents", "Run a project's worker functions, which answer asks from documents."),

@@ -11,6 +11,7 @@ from cluster.cli.doc import Address, place
 from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, Who, document_of
 from cluster.ids import Position
+from cluster.overview.words import moment
 
 
 @changing("moot doc log {document}")
@@ -25,6 +26,7 @@ def erase(
 
     The document's state, history and stored responses are removed from all replicas immediately and irreversibly. No document
     code runs, and the key can be reused. Copies elsewhere remain, such as forks and messages sent to other documents.
+    The key itself and the record of the erasure are removed a day later, unless the key is reused.
 
     With --history, only the history is erased. The document keeps running, and clients stay connected.
 
@@ -39,12 +41,17 @@ def erase(
     named = {"space": target.space, "key": target.key}
     answer = cluster.ask("EraseDocument", who, document=named, reason=reason, history=history)
     position = Position(answer.position.epoch, answer.position.index)
-    disks, archive = _day(answer.disks_clear_ms), _day(answer.archive_clear_ms)
+    disks, archive = day(answer.disks_clear_ms), day(answer.archive_clear_ms)
     clear = {"disks_clear": disks, "archive_clear": archive, "archive_keeps": answer.archive_keeps}
     clear["archive_keeps_versions"] = answer.archive_keeps_versions
+    clear["key_clear"] = day(answer.key_clear_ms)
     if_json({"document": str(target), "position": place(position), "history": history, **clear})
     later = ", or later if the document was offloaded there"  # a pack is deleted only when none of its documents is needed
     say(f"{f'the past of {target}' if history else target} is erased at {position}")
+    if answer.key_clear_ms:
+        say(f"its key remains in `moot doc log` until {moment(answer.key_clear_ms)} UTC", "dim")
+    elif not history:
+        say("its key remains; to remove it, erase the document again after `moot node finish-upgrade`", "yellow")
     say(f"the last traces leave the disks by {disks}" + (f", and the archive by {archive}{later}" if archive else ""), "dim")
     if answer.archive_keeps:
         say("the archive keeps everything (archive_days = 0), but no restore brings it back", "yellow")
@@ -55,5 +62,6 @@ def erase(
         )
 
 
-def _day(at_ms: int) -> str | None:
+def day(at_ms: int) -> str | None:
+    """Format a Unix time in milliseconds as a date, or return None for 0."""
     return str(datetime.fromtimestamp(at_ms / 1000, UTC).date()) if at_ms else None

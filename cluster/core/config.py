@@ -10,6 +10,9 @@ from cluster.core.snapshot.sender import CHUNK_BYTES
 from cluster.placement.rules import PlacementRules
 from cluster.shard.model.files import HOLD_MS
 
+TOMBSTONES_KEPT_MS = 24 * 3600 * 1000
+"""Long enough for idempotency keys to expire, and for feeds and sending documents to learn of an erasure."""
+
 HEARTBEATS_MIN_PATIENT = 6
 """The minimum election timeout, in heartbeat intervals, at which acknowledgements may be delayed until the next round.
 
@@ -37,6 +40,7 @@ class CoreConfig:
     archive: the archive settings, or None if the cluster has no archive.
     log_kept_ms: the minimum time for which a log entry is kept once it is no longer needed. The maximum is twice this time.
     history_ms: the age after which commands may be deleted from a document's history.
+    tombstones_kept_ms: the time after which the tombstone of an erased document is purged.
     uploads_kept_ms: the time after which an uploaded file that no document references is deleted.
     ring_pause_ms: the minimum interval between two runs of a shard's scheduled work, such as alarms, so that one shard's
     backlog cannot starve the others.
@@ -52,6 +56,7 @@ class CoreConfig:
     archive: ArchiveConfig | None = None
     log_kept_ms: float = field(default=24 * 3600 * 1000.0, kw_only=True)
     history_ms: float = field(default=math.inf, kw_only=True)
+    tombstones_kept_ms: float = field(default=TOMBSTONES_KEPT_MS, kw_only=True)
     uploads_kept_ms: int = field(default=HOLD_MS, kw_only=True)
     ring_pause_ms: float = field(default=10.0, kw_only=True)
 

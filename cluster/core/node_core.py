@@ -71,6 +71,7 @@ from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.log_retention import LogRetention
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.peer_failures import PeerFailures
+from cluster.core.replicas.purger import Purger
 from cluster.core.replicas.quorum_recovery import QuorumRecovery
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.second_copies import SecondCopies
@@ -296,6 +297,7 @@ class NodeCore:
             fail_peer=self._fail_peer,
         )
 
+        self.purger = Purger(context, config.tombstones_kept_ms, now_ms)
         self._housekeeping = Housekeeping(
             context,
             transfers,
@@ -305,6 +307,7 @@ class NodeCore:
             self.halts,
             self.lagging,
             LogRetention(context, config.log_kept_ms, lambda: self.short_of_room, now_ms),
+            self.purger,
             self.placement,
             now_ms,
         )
@@ -316,6 +319,7 @@ class NodeCore:
             self._peer_failures,
             self._unquiescer,
             TallyCoalescer(context, self.streams),
+            self.purger,
             Balances(context, usage, self.streams),
             aggregates,
             self.live_queries,

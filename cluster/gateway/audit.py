@@ -7,7 +7,8 @@ It has one line of JSON for each admin call, each denial, each failed authentica
     {"who": "bob@acme", "address": "10.0.0.9", "method": "Read", "target": "chat/lobby", "outcome": "PERMISSION_DENIED"}
 
 Invariants
-- No line contains a payload or a token. A request is described only by the names of its targets.
+- No line contains a payload or a token. A request is described only by the names of its targets, and the erasure of a
+  document only by its space.
 - Unauthorized clients cannot fill the disk: failed authentications and denials are rate-limited, and the excess is only
   counted.
 - Neither can a dashboard or a delegate: repeated status queries, repeated delegation for the same user, and identical denials
@@ -73,6 +74,8 @@ def admin_call(who: str, address: str, method: str, request: dict[str, Any], out
     """Log one AdminService call. `outcome` is `ok` or the reason of the error."""
     if outcome == "ok" and method in REPEATED and not _LOOKS.is_new((who, address, method), time.monotonic()):
         return
+    if method == "EraseDocument" and request.get("document") and not request.get("history"):
+        request = {"space": request["document"]["space"]}  # the key may be personal data
     if outcome == PermissionDenied.reason:
         _write_refusal(who, address, method, target_of(request), outcome)
     else:

@@ -61,6 +61,7 @@ NEEDS: Final = {
     "DeploySpace": Needs.OWNER,
     "RollbackSpace": Needs.OWNER,
     "RetryUpgrades": Needs.OWNER,
+    "DeleteSpace": Needs.OPERATOR,
     "FundSpace": Needs.OPERATOR,
     "GetUsage": Needs.OWNER,  # the response names documents and users
     "ConfigureSpace": Needs.OWNER,

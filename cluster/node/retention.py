@@ -21,13 +21,26 @@ from contextlib import suppress
 from typing import Final
 
 from cluster.archive.bases import BaseEnd, decode_end, decode_files
+from cluster.archive.erased import parse_erased_name
 from cluster.archive.files import parse_file_name
 from cluster.archive.hints import Abandoned, NamedAgain, parse_hint
 from cluster.archive.history import parse_history_name
 from cluster.archive.logs import LogPart, decode_parts
-from cluster.archive.names import BASES, FILES, HINTS, HISTORY, LOGS, PACKS, BaseName, day_of, parse_base_name, parse_log_name
+from cluster.archive.names import (
+    BASES,
+    ERASED,
+    FILES,
+    HINTS,
+    HISTORY,
+    LOGS,
+    PACKS,
+    BaseName,
+    day_of,
+    parse_base_name,
+    parse_log_name,
+)
 from cluster.archive.objects import ObjectGone
-from cluster.archive.retention import Needed, needed_for
+from cluster.archive.retention import Needed, needed_for, outlived_markers
 from cluster.core.archiving.known import KnownHistory
 from cluster.errors import ArchiveDamaged, ClusterError
 from cluster.ids import ShardId
@@ -110,13 +123,14 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
     needed = yield from _needed(checks, days, complete, abandoned, now_ms, known)
     if needed is None:
         return
-    logs = []
+    logs, kept = [], []
     for name, day in _logs_before(store, needed.day):
         parts = _parts(store, cluster, name)
         for part in parts or ():
             _check_known(known, name, part.shard, part.line, day)
         if parts is None or needed.has_log(parts):
             needed = needed.with_log_of(day)
+            kept.append(parts)
         else:
             logs.append(name)
         yield name, False
@@ -124,6 +138,10 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
         if not needed.has_base(base):
             yield from [(name, True) for name in reversed(store.names(base.folder))]
     yield from [(name, True) for name in logs]
+    if logs and None not in kept and not unreadable:  # otherwise it is unknown where a restore could start
+        markers = filter(None, map(parse_erased_name, store.names(ERASED)))
+        old_parts = [part for parts in kept for part in parts or ()]
+        yield from [(str(each), True) for each in outlived_markers(markers, needed, complete, old_parts)]
     for page in store.pages(HISTORY):
         old = [(name, parse_history_name(name)) for name in page]
         yield from [(name, parsed is not None and not needed.has_history(parsed)) for name, parsed in old]

@@ -18,7 +18,7 @@ from cluster.archive.names import BaseName
 from cluster.ids import LogIndex, ShardId
 from cluster.raft.messages import Run
 from cluster.shard.model.entries import (
-    ISOLATING_MARK,
+    EXTENDED_MARK,
     SPLIT_MARK,
     Entry,
     Isolation,
@@ -28,7 +28,7 @@ from cluster.shard.model.entries import (
     with_isolations,
 )
 
-_MARK = bytes((ISOLATING_MARK,))
+_MARK = bytes((EXTENDED_MARK,))
 
 
 class AbandonedRun(NamedTuple):
@@ -74,7 +74,7 @@ def carrying(run: Run, isolations: Iterable[Isolation]) -> Run:
 def is_same_entry(one: bytes, other: bytes) -> bool:
     """Whether two archived entries are equal, ignoring attached isolations. Raises StorageDamaged."""
     marks = {payload[0] if payload else SPLIT_MARK for payload in (one, other)}
-    if ISOLATING_MARK not in marks or SPLIT_MARK in marks:
+    if EXTENDED_MARK not in marks or SPLIT_MARK in marks:
         return one == other
     fields = len(Entry.__struct_fields__)
     return astuple(decode_entry(one))[:fields] == astuple(decode_entry(other))[:fields]

@@ -19,6 +19,7 @@ from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
 from cluster.restore.replayed import Erasure
 from cluster.restore.restore_source import LogLineages, LogSegment, RestoreSource
+from cluster.shard.apply.purges import is_purge
 from cluster.shard.apply.shelving import SHELVES
 from cluster.shard.model.entries import SPLIT_MARK, TIME_PRINCIPAL, CommandKind, LogCommand, decode_entry, encode_entry
 from cluster.shardmap.hashing import key_hash
@@ -73,7 +74,7 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
     kept = [_NOTHING if omitted(DocumentId(each.space, each.key)) else each for each in entry.commands]
     if _NOTHING not in kept:
         return payload
-    if entry.commands[0].kind in SHELVES:  # such entries contain no other commands and use no random numbers
+    if entry.commands[0].kind in SHELVES or is_purge(entry):  # such entries have no other commands and use no random numbers
         kept = [each for each in kept if each is not _NOTHING]
     return encode_entry(replace(entry, commands=kept))
 

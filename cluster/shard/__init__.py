@@ -30,6 +30,7 @@ Read in this order:
     compaction           log retention for lagging followers
     archived             archiving progress, and log retention for the archive
     split                applies the entry that splits a shard
+    purging              the jobs that purge documents and reclaim their disk space
     size_estimate        measures a shard and finds its split point
     divergence           finds and repairs documents that differ between replicas
     pending_handlers     finds the handlers that new code must keep

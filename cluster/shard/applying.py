@@ -13,10 +13,11 @@ from cluster.empty import NO_ENTRIES
 from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
 from cluster.ids import LogIndex, Term
 from cluster.shard import parking
+from cluster.shard.apply.purges import is_purge
 from cluster.shard.halted import discard_if_overruled
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model.entries import ISOLATING_MARK, SPLIT_MARK, Abort, Isolation, isolations_in
+from cluster.shard.model.entries import EXTENDED_MARK, SPLIT_MARK, Abort, Isolation, decode_entry, isolations_in
 from cluster.shard.model.parked import Parked
 from cluster.shard.split import apply_split
 from cluster.shardmap.map import SYSTEM_KEY
@@ -102,9 +103,12 @@ def _apply_entry(replica: ShardReplica, index: LogIndex, term: Term, payload: by
                 replica.health = replica.health.after(HealthEvent.DOCUMENT_PARKED, parking.SPLIT_WAITS)
                 return False
             return apply_split(replica, index, term, payload, turn)
+        if replica.cache.parked and payload[0] == EXTENDED_MARK and is_purge(decode_entry(payload)):
+            replica.health = replica.health.after(HealthEvent.DOCUMENT_PARKED, parking.PURGE_WAITS)
+            return False
         isolated: Mapping[int, Isolation] = NO_ENTRIES
         undecided: Mapping[int, Abort] = NO_ENTRIES
-        if replica.isolations.logged or replica.isolations.promises or payload[0] == ISOLATING_MARK:
+        if replica.isolations.logged or replica.isolations.promises or payload[0] == EXTENDED_MARK:
             isolated = _look_ahead(replica, index, term, payload, turn)
             if replica.health.damaged:
                 return False

@@ -14,7 +14,7 @@ from cluster.shard.model.entries import (
     SEED_BYTES,
     SPLIT_MARK,
     Abort,
-    IsolatingEntry,
+    ExtendedEntry,
     Isolation,
     LogCommand,
     decode_entry,
@@ -117,7 +117,7 @@ def isolating_entry(
     payloads = (_payload(replica, LogIndex(index)) for index in range(replica.raft.last_index, query.index - 1, -1))
     now_ms = next(entry_time_ms(payload) for payload in payloads if payload and payload[0] != SPLIT_MARK)
     semantics = replica.metadata.semantics
-    return encode_entry(IsolatingEntry(semantics, now_ms, bytes(SEED_BYTES), [], isolations=(isolation,)))
+    return encode_entry(ExtendedEntry(semantics, now_ms, bytes(SEED_BYTES), [], isolations=(isolation,)))
 
 
 def discard_if_overruled(replica: ShardReplica, isolation: Isolation, turn: ReadyBuilder) -> None:

@@ -18,14 +18,14 @@ from cluster.errors import ApplyHalted, StorageDamaged
 from cluster.ids import LogIndex, Term
 from cluster.raft.messages import AppendEntries, Run
 from cluster.shard.model.decoders import of_msgpack
-from cluster.shard.model.entries import ISOLATING_MARK, Abort, Isolation, isolations_in, with_isolations
+from cluster.shard.model.entries import EXTENDED_MARK, Abort, Isolation, isolations_in, with_isolations
 from cluster.shard.model.parked import CommandPlace
 from cluster.storage import keys
 from cluster.storage.engine import Batch
 from cluster.storage.log import ShardLog
 from cluster.storage.records import RecordStore
 
-_MARK = bytes((ISOLATING_MARK,))
+_MARK = bytes((EXTENDED_MARK,))
 
 
 class LoggedIsolation(Struct, frozen=True, array_like=True):

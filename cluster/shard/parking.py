@@ -34,6 +34,7 @@ RETRY_PATIENCE: Final = 8.0
 """The limit multiplier for retrying a command that another replica has finished."""
 READ_BYTES: Final = 256 * 1024
 SPLIT_WAITS: Final = "a split is waiting for a parked document"
+PURGE_WAITS: Final = "a purge is waiting for a parked document"
 
 
 def patience_of(replica: ShardReplica) -> float:

@@ -36,7 +36,7 @@ from cluster.shard.messages.ready import ITSELF, NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.fair_shares import FairShareAccounting
-from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE
@@ -421,6 +421,9 @@ class RequestTracker:
             self._reader.connections.cancel(stream, watch)
 
     def _take_work(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, time_ms: int) -> None:
+        if operation.space in self._shared.metadata.deleted:
+            refuse(stream, operation, space_deleted(operation.space), turn)
+            return
         refusal = self._refusal()
         if refusal is not None:
             refuse(stream, operation, refusal, turn)
@@ -755,14 +758,14 @@ class RequestTracker:
         if ticket is not None:
             self._note_proposed(Proposed(ticket.first, ticket.term, origins, commands))
 
-    def propose_now(self, command: LogCommand, now_ms: float, turn: ReadyBuilder) -> LogIndex | None:
-        """Propose one of the leader's own commands in a separate entry, even for a held document.
+    def propose_now(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> LogIndex | None:
+        """Propose the leader's own commands in a separate entry, even for a held document.
 
         Return the entry's index, or None if nothing can be proposed now.
         """
         if self._refusal() is not None or self.splitting:
             return None
-        payload, origins, commands = self._batcher.entry_of([command], self.time_ms)
+        payload, origins, commands = self._batcher.entry_of(commands, self.time_ms)
         ticket = self._replica.handle(Propose([payload]), now_ms, turn).ticket
         if ticket is None:
             return None

@@ -1,8 +1,8 @@
-"""The key ranges of deleted files whose bytes may still be on disk.
+"""The key ranges of deleted files and spaces whose bytes may still be on disk.
 
 RocksDB only marks values as deleted, and may keep them for weeks. The engine therefore records their ranges here and compacts
-them soon after (`RocksEngine.scrub`). A file preserves the ranges across restarts, with the start and end of one range per
-line, in hexadecimal.
+them soon after (`RocksEngine.scrub`). One file per column family preserves the ranges across restarts, with the start and
+end of one range per line, in hexadecimal.
 
 The file is not needed for correctness, so it is not synced. Ranges that are lost to a power failure or a full disk are left to
 RocksDB's normal compaction.
@@ -15,18 +15,20 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from cluster.storage.engine import Family
+
 ERASED_FILE: Final = "ERASED"
 
 KeyRange = tuple[bytes, bytes]
 
 
 class ErasedRanges:
-    """A persistent list of the deleted key ranges in one store that still await compaction. `ranges` is oldest first."""
+    """A persistent list of one column family's deleted key ranges that await compaction. `ranges` is oldest first."""
 
     __slots__ = ("_path", "ranges")
 
-    def __init__(self, directory: Path) -> None:
-        self._path = directory / ERASED_FILE
+    def __init__(self, directory: Path, family: Family = Family.BUNDLES) -> None:
+        self._path = directory / (ERASED_FILE if family is Family.BUNDLES else f"{ERASED_FILE}-{family.value}")
         self.ranges: list[KeyRange] = []
         with suppress(OSError):
             for line in self._path.read_text("ascii", errors="replace").splitlines():

@@ -232,6 +232,16 @@ class HistoryStore:
         prefix = keys.history_document(self._shard, document)
         batch.delete_range(_HISTORY, prefix, keys.after_prefix(prefix))
 
+    def delete_epoch(self, batch: Batch, document: DocumentId, epoch: int) -> None:
+        """Delete one epoch of a document's history."""
+        prefix = keys.history_document(self._shard, document)
+        batch.delete_range(_HISTORY, keys.history_entry(prefix, epoch, 0), keys.history_entry(prefix, epoch, keys.INDEX_MAX))
+
+    def delete_space(self, batch: Batch, space: str) -> None:
+        """Delete the histories of all documents of a space."""
+        prefix = keys.history_space(self._shard, space)
+        batch.delete_range(_HISTORY, prefix, keys.after_prefix(prefix))
+
     def _one(self, start: bytes, end: bytes, *, reverse: bool = False) -> StoredCommands | None:
         for key, value in self._engine.scan(_HISTORY, start, end, limit=1, reverse=reverse):
             return stored_commands(key, keys.unseal(_HISTORY, key, value))

@@ -6,7 +6,7 @@ Integers are big-endian and unsigned, so keys sort numerically. A zero byte term
     META     0x00 name                                      node-wide: b"format", b"identity"
              0x01 shard:u32 kind:u8                         per shard: hard state, snapshot, generation, metadata, snapshot
                                                             transfer progress, missing history, damage, archive progress,
-                                                            whether histories were truncated
+                                                            whether histories were truncated, purges
              0x02 shard:u32 first_index:u64                 the term that begins at this log entry
     LOG      shard:u32 index:u64                            one Raft entry: term:u64 payload
     RECORDS  shard:u32 generation:u32 space 0x00 key        one document's checkpoint
@@ -29,6 +29,8 @@ Integers are big-endian and unsigned, so keys sort numerically. A zero byte term
              shard:u32 generation:u32 0x08 hash:32 space 0x00 key
                                                             size:u64 of a large file that the document references
              shard:u32 generation:u32 0x09 space 0x00 key   empty: the document is frozen until an operator repairs it
+             shard:u32 generation:u32 0x0a erased_ms:u64 space 0x00 key
+                                                            empty: the tombstone of an erased document awaits its purge
 
 A shard ID with its highest bit set is not a real shard. Its keys hold a reserve replica that was set aside (`aside`).
 
@@ -67,6 +69,7 @@ SHARD_CUT = 11
 SHARD_ISOLATIONS = 20
 SHARD_AMNESIA = 21
 SHARD_SAVED = 22
+SHARD_PURGED = 23
 
 _FAMILY_SEED = {family: crc32(family.value.encode()) for family in Family}
 _SHARD_INDEX = struct.Struct(">IQ")
@@ -252,6 +255,11 @@ def waits_repair(shard: ShardId, generation: int) -> bytes:
     return _SHARD_PAIR_KIND.pack(shard, generation, 9)
 
 
+def waits_erased(shard: ShardId, generation: int) -> bytes:
+    """Return the WAITS prefix of the index of tombstones by erasure time. The `due_name` follows it."""
+    return _SHARD_PAIR_KIND.pack(shard, generation, 10)
+
+
 def waits_woken(shard: ShardId, generation: int) -> bytes:
     """Return the WAITS prefix of documents whose links stay active while they are unloaded. The `record_name` follows it."""
     return _SHARD_PAIR_KIND.pack(shard, generation, 7)
@@ -297,6 +305,11 @@ def file_note(name: bytes) -> bytes:
 def history_shard(shard: ShardId) -> bytes:
     """Return the prefix of all HISTORY keys of a shard."""
     return _U32.pack(shard)
+
+
+def history_space(shard: ShardId, space: str) -> bytes:
+    """Return the prefix of all HISTORY keys of a space."""
+    return b"%b%b\0" % (_U32.pack(shard), space.encode())
 
 
 def history_document(shard: ShardId, document: DocumentId) -> bytes:

@@ -45,6 +45,7 @@ _KINDS = (
     keys.SHARD_ISOLATIONS,
     keys.SHARD_AMNESIA,
     keys.SHARD_SAVED,
+    keys.SHARD_PURGED,
 )
 
 
@@ -58,6 +59,7 @@ class Waiting(NamedTuple):
     sends: whether it has messages in flight to other documents.
     files: the hash and size of each large file that it references, sorted.
     repair: whether it is frozen until an operator repairs it.
+    erased_ms: when it was erased, if its tombstone awaits a purge, and otherwise 0.
     """
 
     due_ms: int | None = None
@@ -67,6 +69,7 @@ class Waiting(NamedTuple):
     sends: bool = False
     files: tuple[tuple[str, int], ...] = ()
     repair: bool = False
+    erased_ms: int = 0
 
 
 NOT_WAITING = Waiting()
@@ -145,7 +148,7 @@ class RecordStore:
 
         The kinds are snapshot transfer progress (SHARD_PARTIAL), missing history (SHARD_LACKING), damage (SHARD_DAMAGED),
         documents leaving the shard (SHARD_LEAVING), archive progress (SHARD_ARCHIVED), truncated histories (SHARD_CUT),
-        isolated commands (SHARD_ISOLATIONS) and a power loss (SHARD_AMNESIA).
+        isolated commands (SHARD_ISOLATIONS), purges (SHARD_PURGED) and a power loss (SHARD_AMNESIA).
         """
         return self._load(kind)
 
@@ -199,6 +202,10 @@ class RecordStore:
             _set_empty(batch, keys.waits_sending(shard, generation) + keys.record_name(document), present=new.sends)
         if old.repair != new.repair:
             _set_empty(batch, keys.waits_repair(shard, generation) + keys.record_name(document), present=new.repair)
+        if old.erased_ms != new.erased_ms:
+            for erased_ms in filter(None, (old.erased_ms, new.erased_ms)):
+                erased = keys.waits_erased(shard, generation) + keys.due_name(erased_ms, document)
+                _set_empty(batch, erased, present=erased_ms == new.erased_ms)
         if old.files != new.files:
             now_named = set(new.files)
             for hash, size in now_named.symmetric_difference(old.files):
@@ -257,9 +264,15 @@ class RecordStore:
 
         Raises StorageDamaged.
         """
-        prefix = keys.waits_due(self._shard, generation)
+        return self._timed(keys.waits_due(self._shard, generation), after, now_ms, limit)
+
+    def erased(self, generation: int, after: bytes, until_ms: int, limit: int) -> list[bytes]:
+        """Like `due`, for the tombstones of documents that were erased by `until_ms`."""
+        return self._timed(keys.waits_erased(self._shard, generation), after, until_ms, limit)
+
+    def _timed(self, prefix: bytes, after: bytes, until_ms: int, limit: int) -> list[bytes]:
         start = prefix + after + b"\0" if after else prefix
-        end = prefix + keys.due_before(now_ms)
+        end = prefix + keys.due_before(until_ms)
         return self._waiting(prefix, start, end, limit, lambda name: keys.due_of(name)[1])
 
     def asking(self, generation: int, space: str, principal: str, after_key: str, limit: int) -> list[str]:

@@ -15,7 +15,7 @@ The directory has these files in addition to RocksDB's own:
               would otherwise look like a torn last write. A power loss may lose this file's latest update, so each batch also
               records the last durable change (cluster/storage/wal_recovery.py).
     RESERVE   space for writes while the disk is full (cluster/storage/reserve.py)
-    ERASED    deleted large files whose bytes may still be in other files here (cluster/storage/erased.py)
+    ERASED*   deleted large files and spaces whose bytes may still be in other files here (cluster/storage/erased.py)
 
 Invariants: after a failed sync, or any error that leaves durability unknown, every call raises that error. A directory that is
 in use, too new or corrupt is not modified, except that unsynced writes may be discarded.
@@ -153,9 +153,9 @@ class RocksEngine:
         self._reclaimer: threading.Thread | None = None
         self._reclaim_pause_ms = RECLAIM_PAUSE_MS
         self._reclaim_due_ms = 0.0
-        self._erased = ErasedRanges(path)
+        self._erased = {family: ErasedRanges(path, family) for family in Family}
         self._scrub_due_ms = 0.0
-        self._scrubbed = 0
+        self._scrubbed: dict[Family, int] = {}
         """The number of erased ranges that the last `scrub` completed."""
         self._synced = -1
         self._write_options = WriteOptions()
@@ -296,7 +296,7 @@ class RocksEngine:
             elif key < end:
                 changes.delete_range(key, end, handles[family])
                 if family is Family.BUNDLES:
-                    self._erased.add(key, end)
+                    self.scrub_later(family, key, end)
         if changes.len() == 1:
             return  # RocksDB's recovery does not count a batch that changes nothing
         try:
@@ -339,7 +339,7 @@ class RocksEngine:
         self._overlay.write(batch)
         for family, key, _, end in batch.operations:
             if family is Family.BUNDLES and end is not None and key < end:
-                self._erased.add(key, end)
+                self.scrub_later(family, key, end)
 
     def _open_again(self) -> None:
         """Reopen the database. If that fails, raise StorageFull and leave the engine unusable."""
@@ -465,16 +465,22 @@ class RocksEngine:
         self._reclaim_due_ms = now_ms + self._reclaim_pause_ms
         self._in_background(self._reclaim)
 
+    def scrub_later(self, family: Family, start: bytes, end: bytes) -> None:
+        """Have `scrub` compact a range in which keys were deleted."""
+        self._erased[family].add(start, end)
+
     def scrub(self, now_ms: float) -> None:
-        """Start purging the bytes of deleted files from the disk. Call it periodically while the disk has space."""
+        """Start purging the bytes of deleted files and spaces from the disk. Call it periodically while the disk has space."""
         if not self._may_compact:
             return
-        if self._scrubbed:
-            self._erased.forget(self._scrubbed)
-            self._scrubbed = 0
-        if self._erased.ranges and now_ms >= self._scrub_due_ms:
+        while self._scrubbed:
+            family, count = self._scrubbed.popitem()
+            self._erased[family].forget(count)
+        if now_ms < self._scrub_due_ms:
+            return
+        if ranges := {family: erased.ranges.copy() for family, erased in self._erased.items() if erased.ranges}:
             self._scrub_due_ms = now_ms + SCRUB_PAUSE_MS
-            self._in_background(partial(self._scrub, self._erased.ranges.copy()))
+            self._in_background(partial(self._scrub, ranges))
 
     @property
     def _may_compact(self) -> bool:
@@ -498,7 +504,7 @@ class RocksEngine:
         for family in Family:
             self._compact(family, self._deleted(family))
 
-    def _scrub(self, ranges: list[KeyRange]) -> None:
+    def _scrub(self, ranges: dict[Family, list[KeyRange]]) -> None:
         """Flush all families and compact the ranges.
 
         A write-ahead log may hold the bytes too, until all families are flushed.
@@ -507,9 +513,10 @@ class RocksEngine:
             with self._reclaiming:
                 if self._takes_writes:
                     self._families[family].flush(True)
-        self._compact(Family.BUNDLES, ranges)
+        for family, deleted in ranges.items():
+            self._compact(family, deleted)
         if self._takes_writes:
-            self._scrubbed = len(ranges)
+            self._scrubbed = {family: len(deleted) for family, deleted in ranges.items()}
 
     def _compact(self, family: Family, ranges: list[KeyRange]) -> None:
         for start, end in ranges:

@@ -2983,6 +2983,68 @@ class RollbackSpaceResponse(_message.Message):
 Global___RollbackSpaceResponse: _TypeAlias = RollbackSpaceResponse  # noqa: Y015
 
 @_typing.final
+class DeleteSpaceRequest(_message.Message):
+    """Request message for `AdminService.DeleteSpace`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    CHECK_ONLY_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The name of the space."""
+    check_only: _builtins.bool
+    """If true, only checks that the space can be deleted."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        check_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["check_only", b"check_only", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeleteSpaceRequest: _TypeAlias = DeleteSpaceRequest  # noqa: Y015
+
+@_typing.final
+class DeleteSpaceResponse(_message.Message):
+    """Response message for `AdminService.DeleteSpace`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CHANGED_FIELD_NUMBER: _builtins.int
+    WAITING_FOR_FIELD_NUMBER: _builtins.int
+    ARCHIVE_CLEAR_MS_FIELD_NUMBER: _builtins.int
+    ARCHIVE_KEEPS_FIELD_NUMBER: _builtins.int
+    changed: _builtins.bool
+    """False if the space was already deleted."""
+    waiting_for: _builtins.str
+    """Describes a shard that may still have documents of the space. Empty once all shards have deleted them."""
+    archive_clear_ms: _builtins.int
+    """The time by which the documents are removed from the archive, in Unix milliseconds. 0 if there is no archive, or if the
+    archive's retention is unlimited.
+    """
+    archive_keeps: _builtins.bool
+    """Whether the archive's retention is unlimited (see the setting `archive_days`)."""
+    def __init__(
+        self,
+        *,
+        changed: _builtins.bool = ...,
+        waiting_for: _builtins.str = ...,
+        archive_clear_ms: _builtins.int = ...,
+        archive_keeps: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_clear_ms", b"archive_clear_ms", "archive_keeps", b"archive_keeps", "changed", b"changed", "waiting_for", b"waiting_for"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeleteSpaceResponse: _TypeAlias = DeleteSpaceResponse  # noqa: Y015
+
+@_typing.final
 class RetryUpgradesRequest(_message.Message):
     """Request message for `AdminService.RetryUpgrades`."""
 
@@ -4743,6 +4805,7 @@ class EraseDocumentResponse(_message.Message):
     ARCHIVE_CLEAR_MS_FIELD_NUMBER: _builtins.int
     ARCHIVE_KEEPS_FIELD_NUMBER: _builtins.int
     ARCHIVE_KEEPS_VERSIONS_FIELD_NUMBER: _builtins.int
+    KEY_CLEAR_MS_FIELD_NUMBER: _builtins.int
     disks_clear_ms: _builtins.int
     """The time by which the erased data is also removed from the nodes' Raft logs and files, in Unix milliseconds. A node that is
     down keeps the data until it restarts.
@@ -4757,6 +4820,10 @@ class EraseDocumentResponse(_message.Message):
     """Whether the archive's store retains deleted objects as noncurrent versions. If so, `archive_clear_ms` is the time at which
     the objects are deleted, and the bucket's lifecycle rule determines how much longer their noncurrent versions remain.
     """
+    key_clear_ms: _builtins.int
+    """The time at which the key and the record of the erasure are removed, in Unix milliseconds. 0 if they remain, because only the
+    history was erased or an upgrade from release 0.3 is unfinished.
+    """
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
         """The position of the erasure."""
@@ -4769,10 +4836,11 @@ class EraseDocumentResponse(_message.Message):
         archive_clear_ms: _builtins.int = ...,
         archive_keeps: _builtins.bool = ...,
         archive_keeps_versions: _builtins.bool = ...,
+        key_clear_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_clear_ms", b"archive_clear_ms", "archive_keeps", b"archive_keeps", "archive_keeps_versions", b"archive_keeps_versions", "disks_clear_ms", b"disks_clear_ms", "position", b"position"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_clear_ms", b"archive_clear_ms", "archive_keeps", b"archive_keeps", "archive_keeps_versions", b"archive_keeps_versions", "disks_clear_ms", b"disks_clear_ms", "key_clear_ms", b"key_clear_ms", "position", b"position"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -185,6 +185,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.RetryUpgradesRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.RetryUpgradesResponse.FromString,
                 _registered_method=True)
+        self.DeleteSpace = channel.unary_unary(
+                '/cluster.v1.AdminService/DeleteSpace',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.DeleteSpaceRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.DeleteSpaceResponse.FromString,
+                _registered_method=True)
         self.FundSpace = channel.unary_unary(
                 '/cluster.v1.AdminService/FundSpace',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.FundSpaceRequest.SerializeToString,
@@ -612,6 +617,14 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DeleteSpace(self, request, context):
+        """Permanently deletes a space and its documents. The name cannot be reused. The shards delete the documents in the background,
+        and repeating the call reports their progress. Returns NOT_FOUND (reason UNKNOWN_SPACE) if the space never existed.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def FundSpace(self, request, context):
         """Adds steps to the balance (prepaid quota) of a space. A space rejects writes while its balance is exhausted. A space that has
         never been funded has no limit. Returns NOT_FOUND (reason UNKNOWN_SPACE) if the space does not exist.
@@ -1030,6 +1043,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.RetryUpgrades,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.RetryUpgradesRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.RetryUpgradesResponse.SerializeToString,
+            ),
+            'DeleteSpace': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteSpace,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.DeleteSpaceRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.DeleteSpaceResponse.SerializeToString,
             ),
             'FundSpace': grpc.unary_unary_rpc_method_handler(
                     servicer.FundSpace,
@@ -2008,6 +2026,33 @@ class AdminService:
             '/cluster.v1.AdminService/RetryUpgrades',
             cluster_dot_v1_dot_admin__pb2.RetryUpgradesRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.RetryUpgradesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteSpace(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/DeleteSpace',
+            cluster_dot_v1_dot_admin__pb2.DeleteSpaceRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.DeleteSpaceResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -460,7 +460,7 @@ put(b"b")
 batch = Batch()
 batch.delete_range(Family.BUNDLES, b"film", b"filn")
 engine.write(batch)
-print(*[start.decode() for start, _ in engine._erased.ranges])
+print(*[start.decode() for start, _ in engine._erased[Family.BUNDLES].ranges])
 crash()
 """,
     )

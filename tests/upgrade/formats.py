@@ -94,6 +94,9 @@ _SINCE_4 = {
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
     "CommandKind.HEAL": "0.4.0: only in entries of semantics 4, which older releases refuse",
     "heal order": "0.4.0: likewise",
+    **dict.fromkeys(("CommandKind.PURGE", "DocumentCheckpoint.erased_ms"), "0.4.0: likewise"),
+    **dict.fromkeys(("purge note", "SHARD_PURGED", "SnapshotEnd.floors"), "0.4.0: likewise; empty until the first purge"),
+    **dict.fromkeys(("command delete_space", "ClusterMetadata.deleted_spaces", "*FindPurged*"), "0.4.0: likewise"),
     "DocumentCheckpoint.healed": "0.4.0: left out until the document has run such a command",
     "Divergence.next_epoch": "0.4.0: older releases do not look at it, and raise no epoch",
     "VerdictItem.later_history": "0.4.0: older releases do not look at it, and take over the history of one epoch",
@@ -428,7 +431,7 @@ CHECKED: Mapping[str, Callable[[int], Mapping[str, Any]]] = {
     "Configuration": _configuration,
     "Division": lambda number: {"semantics": LOG.written},
     "Entry": lambda number: {"semantics": LOG.written},
-    "IsolatingEntry": lambda number: {"semantics": LOG.written},
+    "ExtendedEntry": lambda number: {"semantics": LOG.written},
     **dict.fromkeys(("DocumentCheckpoint", "Record"), lambda number: {"format": RECORD.written}),
     "SplitEntry": lambda number: {"semantics": LOG.written},
     "_Wire": lambda number: {"format": BUNDLE.written},
@@ -531,6 +534,7 @@ def _heals() -> Iterator[Format]:
     except AttributeError:
         return  # releases before 0.4 have neither
     yield _json("heal order", LOG, order)
+    yield _packed("purge note", STORE, "cluster.shard.model.floors:PurgeNote")
     yield _packed("divergence reports", STORE, "cluster.shard.messages.divergence:Divergence")
 
 
@@ -595,7 +599,7 @@ def _first_rows(entries: str) -> Iterator[Format]:
 def _isolations(entries: str) -> Iterator[Format]:
     """Isolations in a shard's log, and what they need to know of power losses; not in releases before 0.4."""
     with suppress(AttributeError):
-        entry, encode = at(f"{entries}:IsolatingEntry"), at(f"{entries}:encode_entry")
+        entry, encode = at(f"{entries}:ExtendedEntry"), at(f"{entries}:encode_entry")
         yield Format("isolating entry", LOG, entry, encode, at(f"{entries}:decode_entry"))
         yield _packed("isolation note", STORE, "cluster.shard.isolations:IsolationNote")
         yield _packed("amnesia note", STORE, "cluster.shard.amnesia:AmnesiaNote")

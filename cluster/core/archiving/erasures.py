@@ -45,6 +45,8 @@ def _has_erased(replica: ShardReplica, document: DocumentId, entry: LogIndex) ->
     """Whether a replica erased a document. Returns True if in doubt, so that no restore brings the document back."""
     if not replica.cache.owns(document.space, document.key) or replica.incomplete:
         return True
+    if replica.cache.floor(document.space).changed >= entry:  # its history may have been purged
+        return True
     try:
         return erased_through(replica.stored.history, document) >= entry
     except StorageDamaged:

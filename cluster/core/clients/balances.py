@@ -19,10 +19,8 @@ from cluster.access import CLUSTER_AUTHORITY
 from cluster.core.clients.streams import Streams
 from cluster.core.context import CoreContext
 from cluster.session.operations import Delta, Kind, Operation, Reply
-from cluster.shard.model.usage import Usage
+from cluster.shard.model.usage import ACCOUNTS, Usage
 
-ACCOUNTS: Final = "moot-accounts"
-"""The space that holds all account documents."""
 RETRY_MS: Final = 100.0
 NEW_DAY_MS: Final = 60_000.0
 """The maximum delay before an exhausted space picks up a new day's quota."""

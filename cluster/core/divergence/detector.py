@@ -342,7 +342,7 @@ class DivergenceDetector:
         if plan.heal is not None:
             report = replace(report, next_epoch=None)
         self.reports.publish(replica, report, turn)
-        entry = None if plan.heal is None else replica.request_tracker.propose_now(plan.heal, now_ms, turn)
+        entry = None if plan.heal is None else replica.request_tracker.propose_now([plan.heal], now_ms, turn)
         agreeing = [peer for peer, answer in examined.answers.items() if answer.chain == right]
         if right != replica.cache.get(*examined.name).chain:
             self._resign(replica, state, agreeing, report, now_ms, turn)

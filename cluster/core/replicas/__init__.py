@@ -10,6 +10,7 @@ halts              finds the remedy for a replica that halted at a command, and 
 aborts             decides whether an interrupted command is aborted or retried
 failures           stops a replica that raises an unexpected exception, and reports every halt
 log_retention      truncates the logs of idle shards by age
+purger             schedules the purges of deleted spaces and erased documents
 unquiesce          wakes quiescent Raft groups, a few at a time
 lost_logs          takes down replicas that lost their logs, and gets them replaced
 survivors          describes this node's replicas to a recovery, and rejects a plan that would erase undeclared data

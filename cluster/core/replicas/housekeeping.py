@@ -15,6 +15,7 @@ from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.lagging import LaggingReplicas
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.log_retention import LogRetention
+from cluster.core.replicas.purger import Purger
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.snapshot.transfers import Transfers
 from cluster.raft.events import LivenessChanged
@@ -39,6 +40,7 @@ class Housekeeping:
         halts: Halts,
         lagging: LaggingReplicas,
         log_retention: LogRetention,
+        purger: Purger,
         placement: PlacementAgent,
         now_ms: float,
     ) -> None:
@@ -50,6 +52,7 @@ class Housekeeping:
         self._halts = halts
         self._lagging = lagging
         self._log_retention = log_retention
+        self._purger = purger
         self._placement = placement
         self._now_ms = now_ms
         self.due_ms = now_ms + EVERY_MS
@@ -110,5 +113,6 @@ class Housekeeping:
             if not replica.housekeep(now_ms, turn, expired):
                 return False
             self._divergences.housekeep(replica, now_ms, turn)
+            self._purger.look_at(replica)
         self._halts.look_after(replica, now_ms)
         return True

@@ -169,6 +169,7 @@ class SnapshotReceiver:
         if end.start != start or whole_until < start:
             return False
         replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
+        replica.stored.adopt_floors(end.floors, turn.batch)
         if whole_until < ends:
             narrow(replica, (start, whole_until), NO_HEIR, turn)
         if end.doubted or partial.doubted:

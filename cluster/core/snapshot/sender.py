@@ -31,6 +31,7 @@ from cluster.shard.messages.ready import (
     SnapshotOpening,
     SnapshotPull,
 )
+from cluster.shard.model.floors import Floor
 from cluster.shard.persistence.snapshot import Lacking
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import is_unconfirmed
@@ -62,6 +63,7 @@ class SnapshotEnd(Struct, frozen=True, array_like=True):
     checkpoints do not count toward a majority when replicas are compared.
     start, end: the shard's hash range when the last checkpoint was read. Documents outside it may be missing from the snapshot,
     even if the receiver finds commands for them in the log.
+    floors: the sender's floors, by space (`cluster.shard.model.floors`).
     """
 
     meta: SnapshotMeta
@@ -69,6 +71,7 @@ class SnapshotEnd(Struct, frozen=True, array_like=True):
     doubted: bool
     start: int
     end: int
+    floors: dict[str, Floor] = {}
 
 
 def decode_end(body: bytes) -> SnapshotEnd | None:
@@ -303,7 +306,8 @@ class SnapshotSender:
         if not records:
             raft = replica.raft
             meta = raft.snapshot_at(pull.point)
-            end = msgspec.msgpack.encode(SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval))
+            floors = replica.cache.purged.floors
+            end = msgspec.msgpack.encode(SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval, floors))
         transfer.pull = None
         self._bucket.charge(sum(len(name) + len(body) for name, body in records), now_ms)
         node = replica.members.node_of(transfer.peer)

@@ -17,6 +17,7 @@
 | `held_alarms.py` | releases the alarms and asks of a restored cluster |
 | `document_time.py` | reports and corrects document time that is ahead of the clocks |
 | `spaces.py` | deploys and rolls back the code of spaces |
+| `deletion.py` | deletes spaces |
 | `balances.py` | reports the usage of spaces, and funds their balances |
 | `diagnostics.py` | collects a node's data for a support bundle |
 | `recent_work.py` | reports a node's recent load and sources of latency |

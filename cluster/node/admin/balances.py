@@ -8,14 +8,13 @@ from typing import Final
 import msgspec
 
 from cluster.access import CLUSTER_AUTHORITY
-from cluster.core.clients.balances import ACCOUNTS
 from cluster.documents.deploy.bundle import from_path
 from cluster.errors import Applied, ClusterError, InvalidRequest, Unavailable
 from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row, list_limit
 from cluster.node.system_document import send_until_answered
 from cluster.session.operations import Kind, Operation
-from cluster.shard.model.usage import Uses
+from cluster.shard.model.usage import ACCOUNTS, Uses
 
 ACCOUNT: Final = Path(__file__).with_name("account.py")
 

@@ -15,6 +15,8 @@ import msgspec
 
 from cluster.archive.names import DAY_MS
 from cluster.archive.retention import CLEAR_AFTER_DAYS
+from cluster.core.config import TOMBSTONES_KEPT_MS
+from cluster.core.replicas.purger import ROUND_MS
 from cluster.decoding import UNDECODABLE
 from cluster.documents.canonical_json import INTEGER_MAX
 from cluster.documents.execution.repairs import RepairOrder
@@ -37,7 +39,7 @@ from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.apply.forks import ForkOrder, deployed_code
 from cluster.shard.apply.thaws import ThawOrder
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import CommandKind, HistoryRow, command_seed, decode_row, is_cut
+from cluster.shard.model.entries import RULES, CommandKind, HistoryRow, command_seed, decode_row, is_cut
 from cluster.shard.persistence.old_history import first_record
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import OPERATOR
@@ -56,7 +58,8 @@ _CODE_NAMES = ("OK", "REFUSED", "FAILED", "BUDGET", "DENIED", "POISONED", "REJEC
 
 
 def _replica_of(context: AdminContext, document: DocumentId) -> ShardReplica:
-    """This node's replica of the document's shard. Raises NoReplica."""
+    """This node's replica of the document's shard. Raises NoReplica or UnknownSpace."""
+    context.core.metadata.check_not_deleted(document.space)
     shard = context.core.router.shard_of(document.space, document.key)
     replica = context.core.replicas.get(shard)
     if replica is None:
@@ -264,10 +267,13 @@ async def fork_document(context: AdminContext, request: Row, principal: str) -> 
 async def erase_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.EraseDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
     document = _document_to_change(request)
+    purges = not request["history"] and RULES[context.core.metadata.semantics].purges
     erased = await _send(context, Kind.ERASE, document, principal, EraseOrder(request["reason"], request["history"]))
-    now_ms, days = int(time.time() * 1000), context.archive_days
-    erased["disks_clear_ms"] = now_ms + DISKS_CLEAR_DAYS * DAY_MS
-    erased["archive_clear_ms"] = now_ms + (days + CLEAR_AFTER_DAYS) * DAY_MS if days else 0
+    last_ms, days = int(time.time() * 1000), context.archive_days
+    if purges:  # the purge is the last entry that contains the key
+        last_ms = erased["key_clear_ms"] = last_ms + TOMBSTONES_KEPT_MS + int(ROUND_MS)
+    erased["disks_clear_ms"] = last_ms + DISKS_CLEAR_DAYS * DAY_MS
+    erased["archive_clear_ms"] = last_ms + (days + CLEAR_AFTER_DAYS) * DAY_MS if days else 0
     erased["archive_keeps"] = days == 0
     archiver = context.core.archiver
     erased["archive_keeps_versions"] = bool(days) and archiver is not None and archiver.uploads.keeps_versions

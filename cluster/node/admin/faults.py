@@ -18,7 +18,7 @@ from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.halted import halted_document, members_since
 from cluster.shard.messages.divergence import Divergence
 from cluster.shard.model.entries import RULES
-from cluster.shard.parking import SPLIT_WAITS
+from cluster.shard.parking import PURGE_WAITS, SPLIT_WAITS
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import OPERATOR, REASON_CHARACTERS_MAX, REQUIRE_CHANNEL
 
@@ -68,7 +68,7 @@ def _kind_of(core: NodeCore, replica: ShardReplica) -> str:
         return "only_copy" if voters_of(replica.raft.configuration) == (replica.replica,) else "damaged"
     if health.suspected_offset is not None:
         return core.halts.remedy(replica, core.now_ms).value
-    if health.cause == SPLIT_WAITS:
+    if health.cause in (SPLIT_WAITS, PURGE_WAITS):
         return "split"
     return "code" if health.halted else "diverged" if health.diverged else "stalled"
 

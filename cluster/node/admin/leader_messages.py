@@ -104,6 +104,23 @@ class FindHeldResponse(Struct, frozen=True):
     fields: tuple[str, ...] = ()
 
 
+class FindPurgedRequest(Struct, frozen=True):
+    """A query that asks whether a shard has purged all documents of a deleted space.
+
+    end: the end of the shard's hash range in the caller's shard map.
+    """
+
+    shard_id: int = 0
+    space: str = ""
+    end: int = 0
+
+
+class FindPurgedResponse(Struct, frozen=True):
+    """Whether the shard's leader knows of the deletion and stores no document of the space."""
+
+    purged: bool = False
+
+
 class FindMiddleRequest(Struct, frozen=True):
     """A query for the key hash that divides a shard's documents into two halves of equal size."""
 
@@ -206,6 +223,7 @@ MOVE_REPLICA: Final = LeaderMethod("MoveReplica", MoveReplicaRequest, MoveReplic
 TRANSFER_LEADER: Final = LeaderMethod("TransferLeader", TransferLeaderRequest, TransferLeaderResponse)
 FIND_PENDING: Final = LeaderMethod("FindPending", FindPendingRequest, FindPendingResponse)
 FIND_HELD: Final = LeaderMethod("FindHeld", FindHeldRequest, FindHeldResponse)
+FIND_PURGED: Final = LeaderMethod("FindPurged", FindPurgedRequest, FindPurgedResponse)
 FIND_MIDDLE: Final = LeaderMethod("FindMiddle", FindMiddleRequest, FindMiddleResponse)
 SET_MAINTENANCE: Final = LeaderMethod("SetMaintenance", SetMaintenanceRequest, SetMaintenanceResponse)
 EXPLAIN_PLACEMENT: Final = LeaderMethod("ExplainPlacement", ExplainPlacementRequest, ExplainPlacementResponse)

@@ -17,6 +17,7 @@ from cluster.node.admin import (
     access,
     balances,
     chaos,
+    deletion,
     diagnostics,
     document_time,
     documents,
@@ -74,6 +75,7 @@ METHODS: Final[dict[str, Callable[[AdminContext, Row], Awaitable[Row]]]] = {
     "DeploySpace": spaces.deploy_space,
     "RollbackSpace": spaces.roll_back_space,
     "RetryUpgrades": spaces.retry_upgrades,
+    "DeleteSpace": deletion.delete_space,
     "FundSpace": balances.fund_space,
     "GetUsage": balances.get_usage,
     "ConfigureSpace": settings.configure_space,
@@ -127,6 +129,7 @@ class AdminService:
         serve(leader_messages.TRANSFER_LEADER, partial(moves.transfer_leader_as_leader, context))
         serve(leader_messages.FIND_PENDING, partial(spaces.find_pending_as_leader, context))
         serve(leader_messages.FIND_HELD, partial(spaces.find_held_as_leader, context))
+        serve(leader_messages.FIND_PURGED, partial(deletion.find_purged_as_leader, context))
         serve(leader_messages.FIND_MIDDLE, partial(splits.find_middle_as_leader, context))
         serve(leader_messages.SET_MAINTENANCE, partial(maintenance.set_maintenance_as_leader, context))
         serve(leader_messages.EXPLAIN_PLACEMENT, partial(placement.explain_placement_as_leader, context))

@@ -6,13 +6,13 @@ import msgspec
 from msgspec.structs import asdict
 
 from cluster.config import Choice
-from cluster.core.clients.balances import ACCOUNTS
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin import access, spaces
 from cluster.node.admin.context import AdminContext, Row
 from cluster.shard.model.entries import SEMANTICS_MIN
 from cluster.shard.model.settings import NEWER, SETTINGS, given_settings, parse
+from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.system.program import CONFIGURE_CHANNEL
 
 CODE = "code"

@@ -50,6 +50,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.settings import given_settings
 from cluster.shard.pending_handlers import pending
 from cluster.shard.replica import ShardReplica
+from cluster.shard.system.deletions import check_unused
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN
 from cluster.shard.system.program import bundle_hash
 from cluster.shard.system.spaces import version_stands
@@ -70,6 +71,7 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
         raise InvalidRequest("a deployment cannot include settings; call ConfigureSpace")
     metadata = context.core.metadata
     name = request["space"]
+    check_unused(name, metadata.current)
     given = _bundle_of(request)
     _check_language(context, name, python=not decode(given).manifest)  # before any of the code runs
     plan = _plan_of(request["plan"])

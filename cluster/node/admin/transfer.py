@@ -15,7 +15,7 @@ import msgspec
 
 from cluster.archive.objects import Objects
 from cluster.archive.packs import decode_pack
-from cluster.core.clients.balances import ACCOUNTS
+from cluster.shard.model.usage import ACCOUNTS
 from cluster.documents.state.blob import FILE_BYTES_MAX, UPLOAD_DIGITS
 from cluster.errors import (
     ArchiveDamaged,

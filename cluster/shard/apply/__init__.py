@@ -15,6 +15,7 @@ repairs      applies an operator's patch to a document
 thaws        unfreezes a document with the state that an operator chose
 heals        raises a document's epoch after one of its replicas was outvoted
 erasures     erases a document or its history
+purges       removes documents entirely, including their keys
 shelving     offloads idle documents to the archive and reloads them
 forks        creates a document from a past state of another one
 imports      creates a document from an exported state

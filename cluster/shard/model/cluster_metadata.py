@@ -85,6 +85,8 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
     """The IDs of the clusters that this one was restored from, if their archives contain large files."""
     next_shard: int = 0
     """The lowest ID for a new shard. Lost replicas of the system shard may have assigned lower ones."""
+    deleted_spaces: tuple[str, ...] = ()
+    """Their names are never reused. See `shard/system/deletions.py`."""
 
     @property
     def upgraded(self) -> bool:
@@ -122,7 +124,7 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
         """
         values = list(astuple(self))
         values[_SETTINGS] = tuple(each.encodable() for each in self.settings)
-        for unused in (0, (), (), (), (), 0, (), (), (), NOTHING_HELD, 1, NO_ACCESS):
+        for unused in ((), 0, (), (), (), (), 0, (), (), (), NOTHING_HELD, 1, NO_ACCESS):
             if values[-1] != unused:
                 break
             values.pop()

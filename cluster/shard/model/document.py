@@ -72,6 +72,7 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     (`cluster.shard.apply.heals`). Omitted if the document was never healed.
     aborted_ms: the times of recently aborted commands (`cluster.shard.apply.aborts`). Omitted if there are none.
     imported: the digest of the import that created the document (`cluster.shard.apply.imports`). Omitted if there was none.
+    erased_ms: when the document was erased, if this is its tombstone and is to be purged. Omitted otherwise.
     """
 
     format: int
@@ -95,6 +96,7 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     healed: tuple[int, int] | None = None
     aborted_ms: tuple[int, ...] = ()
     imported: bytes = b""
+    erased_ms: int = 0
 
     @property
     def runs(self) -> bool:
@@ -132,6 +134,8 @@ def waiting_of(body: bytes) -> Waiting:
     files = _sorted(files_of(record.state))
     if record.frozen:
         return Waiting(files=files, repair=record.alive and record.frozen == FREEZE_AFTER_POISON)
+    if record.erased_ms:
+        return Waiting(erased_ms=record.erased_ms)
     waits = waits_of(record.state)
     return Waiting(waits.due_ms, waits.asked, waits.connected, waits.woken, waits.sends or bool(record.parting), files)
 
@@ -179,7 +183,7 @@ class LiveDocument:
 
     pack: the archive object that holds a cold document's state and sessions. Only the code that applies entries or checks for
     divergence sees cold documents (see `DocumentCache.find`).
-    last_row, healed, aborted_ms, imported: see `DocumentCheckpoint`.
+    last_row, healed, aborted_ms, imported, erased_ms: see `DocumentCheckpoint`.
     heard: the deduplication table, or None until another document has sent a message.
 
     These fields are local to the node and are not part of the checkpoint:
@@ -189,7 +193,7 @@ class LiveDocument:
     unsaved_bytes: the size of the commands that the stored checkpoint does not include.
     touched_ms: the node's clock at the last command or read, for LRU eviction.
     weighed_bytes: the size that the cache has accounted for.
-    epoch_floor: if the document is created, its epoch must be higher than this.
+    epoch_floor, purged_epoch: if the document is created, its epoch must exceed these bounds from recoveries and purges.
     shown: the exports to aggregates as of the last checkpoint or evaluation, or None if the document did not exist.
     rested: whether the stored checkpoint may be the starting state for replaying the document's truncated history. If so, the
     checkpoint must be copied into the history before it is replaced (`cluster.shard.persistence.old_history`).
@@ -208,6 +212,7 @@ class LiveDocument:
         "code_revision",
         "epoch",
         "epoch_floor",
+        "erased_ms",
         "events",
         "first_unsaved",
         "frozen",
@@ -221,6 +226,7 @@ class LiveDocument:
         "pack",
         "parting",
         "program",
+        "purged_epoch",
         "replay_through",
         "rested",
         "ring",
@@ -240,6 +246,8 @@ class LiveDocument:
         self.id = document
         self.epoch = 0
         self.epoch_floor = 0
+        self.purged_epoch = 0
+        self.erased_ms = 0
         self.index = 0
         self.frozen = ""
         self.pack = ""
@@ -289,6 +297,7 @@ class LiveDocument:
         live.upgrade_failed = record.upgrade_failed
         live.aborted_ms = record.aborted_ms
         live.imported = record.imported
+        live.erased_ms = record.erased_ms
         live.take_sent(record)
         live.applied_through = live.replay_through = record.applied_through
         if record.runs:
@@ -310,6 +319,7 @@ class LiveDocument:
         self.frozen = ""
         self.aborted_ms = ()
         self.imported = b""
+        self.erased_ms = 0
         self.upgraded_index = 0
         self.upgrade_failed = 0
         self.code_revision = 0
@@ -347,6 +357,8 @@ class LiveDocument:
         files = () if blobs is None else _sorted(blobs.files)
         if self.frozen:
             return Waiting(files=files, repair=self.awaits_repair)
+        if self.erased_ms:
+            return Waiting(erased_ms=self.erased_ms)
         if instance is None:
             return Waiting(sends=True) if self.parting else NOT_WAITING
         woken = instance.links is not None and instance.links.wakes
@@ -408,7 +420,7 @@ class LiveDocument:
     @property
     def next_epoch(self) -> int:
         """The epoch that the document gets if it is created."""
-        return max(self.epoch, self.epoch_floor) + 1
+        return max(self.epoch, self.epoch_floor, self.purged_epoch) + 1
 
     @property
     def position(self) -> Position:
@@ -457,6 +469,8 @@ class LiveDocument:
         """
         heard = ((), 0) if self.heard is None else (self.heard.stored(), self.heard.forgets)
         shown = self.show()
+        if self.erased_ms:
+            return (*heard, self.parting, b"", "", None, self.healed, self.aborted_ms, self.imported, self.erased_ms)
         if self.imported:
             return (*heard, self.parting, shown or b"", "", None, self.healed, self.aborted_ms, self.imported)
         if self.aborted_ms:

@@ -14,11 +14,13 @@ import msgspec
 from msgspec import Struct
 
 from cluster.documents.runtime import Limits
+from cluster.empty import NO_ENTRIES
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Cause
 from cluster.shard.model.decoders import of_msgpack
+from cluster.shard.model.floors import Floor
 from cluster.shardmap.map import Split
 
 SEMANTICS = 4
@@ -46,6 +48,7 @@ class Rules(NamedTuple):
     isolates: leaders may log the isolation or abort of a command.
     imports: leaders may log imports.
     heals: leaders may log heals.
+    purges: leaders may log purges, and the tombstone of an erased document records when it was erased.
     """
 
     keeps_keys: bool = True
@@ -61,9 +64,10 @@ class Rules(NamedTuple):
     isolates: bool = True
     imports: bool = True
     heals: bool = True
+    purges: bool = True
 
 
-_RULES_3 = Rules(keeps_split_plans=False, isolates=False, imports=False, heals=False)
+_RULES_3 = Rules(keeps_split_plans=False, isolates=False, imports=False, heals=False, purges=False)
 _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
@@ -111,6 +115,7 @@ class CommandKind(enum.IntEnum):
     ERASE = 18
     HEAL = 19
     IMPORT = 20
+    PURGE = 21
 
     @property
     def public_name(self) -> str:
@@ -233,14 +238,16 @@ class Isolation(Struct, array_like=True, frozen=True):
     abort: Abort | None = None
 
 
-class IsolatingEntry(Entry, array_like=True, frozen=True):
-    """A log entry that isolates commands (`cluster.shard.isolations`).
+class ExtendedEntry(Entry, array_like=True, frozen=True):
+    """A log entry with the rarely used fields of log version 4.
 
-    A leader appends this entry later in the log than the entry that contains the isolated command. This entry contains no
-    commands of its own. In the archive, the isolation is also recorded in the entry that contains the isolated command.
+    isolations: see `cluster.shard.isolations`. A leader logs an isolation after the isolated command, in an entry without
+    commands. In the archive, the isolation is also recorded in the entry that contains the isolated command.
+    floors: the floor of each space in which the entry may create or purge documents (`cluster.shard.model.floors`).
     """
 
     isolations: tuple[Isolation, ...] = ()
+    floors: dict[str, Floor] = {}
 
 
 class _EntryTime(Struct, array_like=True, frozen=True):
@@ -311,15 +318,15 @@ class _RowPlace(Struct, array_like=True, frozen=True):
 SPLIT_MARK = 0
 """The first byte of an encoded `SplitEntry`. An entry with commands starts with a MessagePack array header instead."""
 
-ISOLATING_MARK = 0x90 | len(IsolatingEntry.__struct_fields__)
-"""The first byte of an encoded `IsolatingEntry`, which gives the array's length."""
+EXTENDED_MARK = 0x90 | len(ExtendedEntry.__struct_fields__)
+"""The first byte of an encoded `ExtendedEntry`, which gives the array's length."""
 
 _FIRST_ROW_MARK = 0x90 | len(FirstRow.__struct_fields__)
 """The first byte of an encoded `FirstRow`, which gives the array's length."""
 
 _encoder = msgspec.msgpack.Encoder()
 _decode_entry = of_msgpack(Entry, StorageDamaged, "cannot decode a committed entry")
-_decode_isolating = of_msgpack(IsolatingEntry, StorageDamaged, "cannot decode a committed entry")
+_decode_extended = of_msgpack(ExtendedEntry, StorageDamaged, "cannot decode a committed entry")
 _decode_time = of_msgpack(_EntryTime, StorageDamaged, "cannot decode a committed entry")
 _decode_split = of_msgpack(SplitEntry, StorageDamaged, "cannot decode a committed split entry")
 _decode_place = of_msgpack(_RowPlace, StorageDamaged, "cannot decode a history row")
@@ -335,19 +342,24 @@ def encode_entry(entry: Entry) -> bytes:
 
 def decode_entry(payload: bytes) -> Entry:
     """Decode a committed entry. Raises StorageDamaged if it is malformed."""
-    entry = _decode_isolating(payload) if payload and payload[0] == ISOLATING_MARK else _decode_entry(payload)
+    entry = _decode_extended(payload) if payload and payload[0] == EXTENDED_MARK else _decode_entry(payload)
     _check_semantics(entry.semantics)
     return entry
 
 
 def isolations_in(payload: bytes) -> tuple[Isolation, ...]:
     """Return the isolations in a non-empty entry. Raises StorageDamaged."""
-    return _decode_isolating(payload).isolations if payload[0] == ISOLATING_MARK else ()
+    return _decode_extended(payload).isolations if payload[0] == EXTENDED_MARK else ()
+
+
+def floors_of(entry: Entry) -> dict[str, Floor]:
+    """Return an entry's floors, by space."""
+    return entry.floors if isinstance(entry, ExtendedEntry) else NO_ENTRIES
 
 
 def with_isolations(payload: bytes, *added: Isolation) -> bytes:
     """Re-encode an entry of commands with these isolations added. Raises StorageDamaged."""
-    entry = _decode_isolating(payload)
+    entry = _decode_extended(payload)
     return encode_entry(msgspec.structs.replace(entry, isolations=tuple(dict.fromkeys((*entry.isolations, *added)))))
 
 

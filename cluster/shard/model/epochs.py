@@ -67,9 +67,11 @@ def as_cut(parting: tuple[Item, ...]) -> tuple[Item, ...]:
 
 
 def reach(live: LiveDocument, epoch: int) -> None:
-    """Move a document into the timeline of `epoch` during a replay of its history, in which recoveries leave no rows."""
+    """Move a document into the timeline of `epoch` while replaying its history, where recoveries and purges leave no rows."""
     floor = epoch // EPOCHS_SKIPPED * EPOCHS_SKIPPED
     if live.epoch and floor > live.epoch:
         live.epoch += floor - live.epoch // EPOCHS_SKIPPED * EPOCHS_SKIPPED
         live.upgraded_index = 0
     live.epoch_floor = max(live.epoch_floor, floor)
+    if not live.epoch:
+        live.purged_epoch = max(0, epoch - 1)

@@ -20,6 +20,11 @@ from cluster.shard.model.usage import Usage
 from cluster.shardmap.map import SYSTEM_SPACE
 
 
+def space_deleted(name: str) -> UnknownSpace:
+    """Return the error for an operation on a deleted space."""
+    return UnknownSpace(f"space {name} was deleted", space=name)
+
+
 class MetadataCache:
     """A node's cached copy of the latest cluster metadata that it has received.
 
@@ -36,6 +41,8 @@ class MetadataCache:
         self.settings = KnownSettings(history_ms)
         self.newly_isolated: list[Isolated] = []
         """The commands that the last update isolated."""
+        self.deleted: frozenset[str] = frozenset()
+        """The deleted spaces. The object is replaced only when they change."""
         self._spaces: dict[str, Space] = {}
         self._isolated: dict[tuple[int, int], dict[int, Isolated]] = {}
         """Isolated commands by shard and log index, then by offset."""
@@ -59,6 +66,9 @@ class MetadataCache:
         self.newly_isolated = [item for item in metadata.isolated if self.isolated(item.shard, item.index, item.offset) is None]
         if metadata.access is not self.current.access:
             self._owners = metadata.access.owners
+        if metadata.deleted_spaces != self.current.deleted_spaces:
+            self.deleted = frozenset(metadata.deleted_spaces)
+            self._usage.forget_spaces(self.deleted)
         self.current = metadata
         self._usage.decided(metadata.balances)
         self.settings.decided(metadata.settings)
@@ -80,9 +90,15 @@ class MetadataCache:
         """Return a deployed space, or raise UnknownSpace. The error lists the other spaces only in a plain cluster."""
         space = self._spaces.get(name)
         if space is None:
+            self.check_not_deleted(name)
             known = "" if self.current.access.secure else f" (deployed: {', '.join(sorted(self._spaces)) or 'none'})"
             raise UnknownSpace(f"no space {name!r} is deployed{known}", space=name[:63])
         return space
+
+    def check_not_deleted(self, space: str) -> None:
+        """Raise UnknownSpace if a space was deleted. Its documents may not have been purged yet."""
+        if space in self.deleted:
+            raise space_deleted(space)
 
     def code_for(self, space: str, key: str) -> bytes:
         """Return the code for a new document. Raises UnknownSpace."""

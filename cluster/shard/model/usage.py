@@ -23,7 +23,10 @@ from msgspec import Struct
 from cluster.documents.runtime import Outcome
 from cluster.errors import BalanceExhausted, Unavailable
 from cluster.ids import DocumentId
-from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.entries import LogCommand, principal_of
+
+ACCOUNTS: Final = "moot-accounts"
+"""The space that holds all account documents."""
 
 LEASE_STEPS: Final = 1_000_000
 """The most steps that a node holds unused, and the most that it may overdraw. It also covers one handler's default budget."""
@@ -118,6 +121,10 @@ class Uses:
             self.others += sum(by_name.values()) - sum(steps for _, steps in kept)
             self.by_name = dict(kept)
 
+    def forget(self, name: str) -> None:
+        """Merge a name's count into `others`."""
+        self.others += self.by_name.pop(name, 0)
+
     def most(self, count: int) -> list[tuple[str, int]]:
         """Return the names with the most steps."""
         return sorted(self.by_name.items(), key=lambda one: (-one[1], one[0]))[:count]
@@ -179,6 +186,21 @@ class Usage:
         use.principals.add(principal, steps)
         if not self.closed(space):
             self._pay(space, steps)
+
+    def forget(self, document: DocumentId) -> None:
+        """Remove the key of an erased document, also where it appears as a sender. The totals are unchanged."""
+        if (own := self.spaces.get(document.space)) is not None:
+            own.documents.forget(document.key)
+        sender = principal_of(str(document))
+        for use in self.spaces.values():
+            use.principals.forget(sender)
+
+    def forget_spaces(self, deleted: Iterable[str]) -> None:
+        """Drop the usage of deleted spaces. Their leases are only disabled, because a renewal may be in flight."""
+        for space in deleted:
+            self.spaces.pop(space, None)
+            if (lease := self.leases.get(space)) is not None:
+                lease.limited, lease.daily = False, 0
 
     def _of(self, space: str) -> SpaceUse:
         use = self.spaces.get(space)

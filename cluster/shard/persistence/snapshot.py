@@ -25,6 +25,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import decode_head, waiting_of
 from cluster.shard.model.entries import Isolation, decode_first_row, is_cut, row_index
 from cluster.shard.model.files import Files
+from cluster.shard.model.floors import Floor, PurgeNote, merged
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
@@ -235,6 +236,8 @@ class StoredShard:
         self._records.put_transfer_note(batch, keys.SHARD_LEAVING, msgspec.msgpack.encode(left))
         if self._cut and heir != NO_HEIR:
             self._records.beside(heir).put_transfer_note(batch, keys.SHARD_CUT, _YES)
+        if (floors := self._cache.purged.floors) and heir != NO_HEIR:
+            self._records.beside(heir).put_transfer_note(batch, keys.SHARD_PURGED, msgspec.msgpack.encode(PurgeNote(floors)))
         self.leaving = SplitLeftovers(left, self._records, self._history)
         if self.lacking is not None:
             self.leaving.gaps_through = self.lacking.last
@@ -378,9 +381,15 @@ class StoredShard:
         if resets_log:
             self._log.reset(turn.batch, meta)
         self._cache.switch_generation(partial.generation, meta.configuration.lineage)
+        self._cache.note_purged(msgspec.structs.replace(self._cache.purged, through=0), turn.batch)
         self._cache.on_change = None
         self._note(None, turn.batch)
         self._lack(applied, max(meta.index, partial.through), metadata.now_ms, turn.batch)
+
+    def adopt_floors(self, floors: dict[str, Floor], batch: Batch) -> None:
+        """Adopt the floors of an installed snapshot, through which this replica may have skipped purges."""
+        floors = merged(self._cache.purged.floors, floors)
+        self._cache.note_purged(PurgeNote(floors, unswept=tuple(sorted(floors))), batch)
 
     def write_history(self, pieces: list[Piece], after: bytes, turn: ReadyBuilder) -> None:
         """Store received history rows, and record progress up to the name `after`. Raises InvalidName without changing
@@ -469,6 +478,8 @@ class StoredShard:
     def _note_lacking(self, lacking: Lacking | None, batch: Batch) -> None:
         self.lacking = lacking
         self._cache.awaits_history = lacking is not None
+        purged = self._cache.purged  # the rows may come from a peer that has not applied a purge
+        self._cache.note_purged(msgspec.structs.replace(purged, unswept=tuple(sorted(purged.floors))), batch)
         body = None if lacking is None else msgspec.msgpack.encode(lacking)
         self._records.put_transfer_note(batch, keys.SHARD_LACKING, body)
 

@@ -63,11 +63,12 @@ from cluster.shard.model.entries import (
     SEED_BYTES,
     CommandKind,
     Entry,
+    ExtendedEntry,
     LogCommand,
     encode_entry,
     is_document,
 )
-from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
@@ -101,6 +102,7 @@ REFUSALS_KEPT = 16
 
 _FREE = kinds_with(Trait.FREE)
 _CREATES = kinds_with(Trait.CREATES)
+_NEED_FLOOR = _CREATES | {CommandKind.PURGE}
 _SEND = Kind.SEND.value
 _NAMES_FILES = frozenset((CommandKind.SEND, CommandKind.CREATE))
 _OF_STATE = (PermissionDenied, AskClosed)
@@ -423,6 +425,7 @@ class Batcher:
         earlier may be invalid now, for example under newer code. It receives its original response again.
         """
         try:
+            self._shared.metadata.check_not_deleted(operation.space)  # not even a stored response is revealed
             try:
                 self._command(operation)
             except StorageError:
@@ -487,21 +490,19 @@ class Batcher:
         traces = self._shared.traces
         traced = traces.encode(origins, commands) if traces.busy else None
         foreign = [cause for cause in newest(causes) if cause.start != self.cache.interval[0]] if causes else None
-        return encode_entry(
-            Entry(
-                self._shared.metadata.semantics,
-                now_ms,
-                self._shared.entropy(SEED_BYTES),
-                commands,
-                limits or None,
-                traced,
-                foreign,
-            )
-        )
+        seed = self._shared.entropy(SEED_BYTES)
+        fields = (self._shared.metadata.semantics, now_ms, seed, commands, limits or None, traced, foreign)
+        if self.cache.purged.floors or self.cache.proposed_floors:
+            floors = self.cache.floors_to_log({command.space for command in commands if command.kind in _NEED_FLOOR})
+            if floors:
+                return encode_entry(ExtendedEntry(*fields, floors=floors))
+        return encode_entry(Entry(*fields))
 
     def _command(self, operation: Operation) -> LogCommand:
         """Validate one operation and build its command."""
         self._check(operation)
+        if operation.space in self._shared.metadata.deleted:
+            raise space_deleted(operation.space)
         name = (operation.space, operation.key)
         if self.cache.held and name in self.cache.held:
             raise compared()

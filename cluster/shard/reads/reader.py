@@ -43,7 +43,7 @@ from cluster.shard.model.causes import cause_of
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import DOCUMENTS, FILES, SUBSCRIBER, importer_of
 from cluster.shard.model.epochs import epoch_after
-from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.read_observer import NO_OBSERVER, ReadObserver
 from cluster.shard.model.recent_work import RecentWork
@@ -171,6 +171,9 @@ class Reader:
 
     def _run(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> None:
         try:
+            # Other documents need truthful answers about their messages and links until the purge.
+            if operation.space in self._shared.metadata.deleted and not operation.principal.endswith(DOCUMENTS):
+                raise space_deleted(operation.space)
             if operation.kind == Kind.LIST:
                 reply = self._list(operation)
             elif operation.kind == Kind.EXPORT:

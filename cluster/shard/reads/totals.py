@@ -30,7 +30,7 @@ from msgspec import Raw, Struct
 
 from cluster.documents.runtime import Aggregated, Total
 from cluster.documents.views.indexes import EVERYWHERE
-from cluster.errors import CodeMissing, InvalidRequest, Overloaded, Unavailable
+from cluster.errors import CodeMissing, HistoryTrimmed, InvalidRequest, Overloaded, Unavailable
 from cluster.ids import DocumentId
 from cluster.session.operations import Operation
 from cluster.shard.apply.upgrades import next_code
@@ -312,14 +312,16 @@ class Totals:
     # -- feeds -------------------------------------------------------------------------------------------------------
 
     def _next_changes(self, space: Space, count: _Count, changes: Changes, cursor: Cursor) -> bytes:
-        """Return a page of the changes after a cursor, as a JSON-encoded `NextChanges`. Raises StorageDamaged."""
+        """Return a page of the changes after a cursor, as `NextChanges` in JSON. Raises HistoryTrimmed or StorageDamaged."""
         changes.unasked = 0
-        recoveries = self._cache.lineage.line
-        last = next(iter(count.changed.values()))[0] - 1 if count.changed else changes.newest
+        recoveries, purged = self._cache.lineage.line, self._cache.floor(space.name).changed
+        last = next(iter(count.changed.values()))[0] - 1 if count.changed else max(changes.newest, purged)
         if not cursor.index:
             cursor = Cursor(recoveries, since=last)
         elif cursor.recoveries != recoveries:
             cursor = Cursor(recoveries)
+        elif max(cursor.index - 1, cursor.since) < purged:
+            raise HistoryTrimmed("the feed has missed an erased document whose key is no longer stored; start it over")
         found: list[Raw] = []
         size, more = 0, False
         for index, key, takes_part in changes.between(cursor, last):
@@ -360,7 +362,8 @@ class Totals:
             index, before = count.changed.pop(key)
             was_outdated = count.more or key in count.outdated
             was_withheld = count.withheld.get(key, ())
-            shown = self._look_at(space, count, key, before, self._stands(space, key))
+            stands = self._stands(space, key)
+            shown = self._look_at(space, count, key, before, stands)
             withheld = count.withheld.get(key, ())
             # Feed consumers hold the value as older code interpreted it, so after an upgrade it may differ undetectably.
             upgraded = was_outdated and key not in count.outdated
@@ -368,6 +371,9 @@ class Totals:
                 given = changes.aggregate.given(_unless(withheld, name, shown))
                 if upgraded or given != changes.aggregate.given(_unless(was_withheld, name, before)):
                     changes.place(key, index, takes_part=given is not None)
+            if stands is not None and stands.erased_ms:  # cursors must pass the erasure, or its purge would invalidate them
+                for changes in count.followed.values():
+                    changes.place(key, stands.applied_through, takes_part=False)
         if count.lacking != lacked:  # this is part of every response
             self.due += count.standing.take_all()
         now_ms = clock()

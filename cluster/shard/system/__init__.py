@@ -6,6 +6,7 @@ travels in the deploy command, or in chunks before it, and every replica that ap
 
     program        the document's code: its channels and their handlers
     spaces         deployments and rollbacks
+    deletions      deletion of spaces
     parts          chunked deployment of bundles that are too large for one command
     nodes          cluster membership and placement settings
     access         keys, authorities, roles and invitations of a secure cluster

@@ -3,7 +3,7 @@
 Channels: construct(shard_map, nodes, replication_factor), deploy(space, bundle), part(part), deploy_parts(space, parts),
 rollback(space), retry(space), isolate(shard, index, offset, reason), place(shard, configured, replicas), split(shard, at),
 divided(...), node(do, ...), placement(...), recover(lost, ...), join(...), access(do, ...), release(per_second), fund(space,
-steps), configure(space, ...) and require(protocol).
+steps), configure(space, ...), delete_space(space) and require(protocol).
 
 Its gate admits only principals of the authority `moot`. Gateways never authenticate a client as one of those.
 """
@@ -56,7 +56,7 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.entries import RULES
 from cluster.shard.model.program_cache import Bundles
-from cluster.shard.system import access, balances, held_alarms, nodes, recoveries, settings, spaces
+from cluster.shard.system import access, balances, deletions, held_alarms, nodes, recoveries, settings, spaces
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
 from cluster.shard.system.spaces import SPACES_MAX, Deploy, Retry, Rollback
 from cluster.shardmap.hashing import HASH_SPACE
@@ -134,6 +134,7 @@ ACCESS_CHANNEL = "access"
 RELEASE_CHANNEL = "release"
 FUND_CHANNEL = "fund"
 CONFIGURE_CHANNEL = "configure"
+DELETE_SPACE_CHANNEL = "delete_space"
 REQUIRE_CHANNEL = "require"
 _CHANNELS: dict[str, Any] = {
     CONSTRUCT_CHANNEL: Construct,
@@ -154,6 +155,7 @@ _CHANNELS: dict[str, Any] = {
     RELEASE_CHANNEL: held_alarms.Release,
     FUND_CHANNEL: balances.Fund,
     CONFIGURE_CHANNEL: settings.Configure,
+    DELETE_SPACE_CHANNEL: deletions.DeleteSpace,
     REQUIRE_CHANNEL: Require,
 }
 
@@ -388,6 +390,9 @@ class SystemInstance(Instance):
             return {"version": version}
         if isinstance(request, settings.Configure):
             return self._configure(request, version, invocation)
+        if isinstance(request, deletions.DeleteSpace):
+            self.metadata = deletions.decide(request, now, caller_of(str(invocation.sender)), invocation.now_ms)
+            return {"version": self.metadata.version, "changed": self.metadata is not now}
         if isinstance(request, Require):
             if request.protocol > now.protocol:
                 self.metadata = replace(now, version=version, protocol=request.protocol)
@@ -410,6 +415,7 @@ class SystemInstance(Instance):
 
     def _deploy(self, request: Deploy | DeployParts, invocation: Invocation, version: int) -> dict[str, Any]:
         now = self.metadata
+        deletions.check_unused(request.space, now)
         bundle: bytes | tuple[bytes, ...]
         if isinstance(request, Deploy):
             bundle = _bundle_of(request)

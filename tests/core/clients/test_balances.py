@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 import cluster.node.admin.account
-from cluster.core.clients.balances import ACCOUNTS, NEW_DAY_MS
+from cluster.core.clients.balances import NEW_DAY_MS
 from cluster.documents.deploy.bundle import from_path, from_source
 from cluster.documents.runtime import Settings
 from cluster.errors import (
@@ -25,7 +25,7 @@ from cluster.errors import (
 )
 from cluster.ids import ShardId
 from cluster.session.operations import Kind, Reply
-from cluster.shard.model.usage import MESSAGE_STEPS, Lease
+from cluster.shard.model.usage import ACCOUNTS, MESSAGE_STEPS, Lease
 from cluster.shard.proposals import alarms
 from tests.core.tally import session_id
 from tests.core.waiting import AnyLoader, Worker

@@ -206,7 +206,7 @@ def test_messages_between_documents_that_were_sent_before_heals_arrive_once() ->
         replica.cache.hold(live.id, doubted=False)
         world.run(20)
         heal = heals.command(live.id, decode_record(live.record()), epoch + 1, "replicas differed")
-        assert replica.request_tracker.propose_now(heal, world.now_ms, leader.core._turn) is not None
+        assert replica.request_tracker.propose_now([heal], world.now_ms, leader.core._turn) is not None
         purses.ask(Kind.READ, next(other for other in keys if other != key))
         world.run_until(lambda live=live, epoch=epoch: live.epoch > epoch)
         replica.cache.release(live.id)

@@ -7,11 +7,11 @@ from typing import cast
 
 import pytest
 
-from cluster.core.clients.balances import ACCOUNTS
 from cluster.errors import InvalidRequest, InvalidSetting
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.settings import configure_space
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN
+from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.system.program import CONFIGURE_CHANNEL
 
 

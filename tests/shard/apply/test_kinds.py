@@ -45,7 +45,7 @@ def test_a_document_without_the_part_answers_no_read_for_it(channel: str, reason
 
 def test_every_kind_of_command_has_a_row() -> None:
     """Documents are shelved and brought back by whole entries."""
-    assert KINDS.keys() == set(CommandKind) - {CommandKind.SHELVE, CommandKind.UNSHELVE}
+    assert KINDS.keys() == set(CommandKind) - {CommandKind.SHELVE, CommandKind.UNSHELVE, CommandKind.PURGE}
 
 
 def test_operations_that_go_through_the_log_are_those_that_ask_for_a_kind() -> None:

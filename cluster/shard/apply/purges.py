@@ -1,0 +1,74 @@
+"""Purges documents: removes their checkpoints, index rows and histories, so that a shard no longer stores even their keys.
+
+A purge runs no document code and has no position. Its entry contains only purges, and the floors that take the place of the
+documents (`cluster.shard.model.floors`). The leader decides what to purge (`cluster.core.replicas.purger`).
+
+Invariant: a purge is unconditional. A fuzzy snapshot or base may already lack the document, so its last commands can replay
+against the wrong state. The purge then removes whatever they left, and all replicas agree again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from cluster.ids import DocumentId, LogIndex, Principal
+from cluster.raft.lineage import Lineage
+from cluster.session.table import created_ms
+from cluster.shard.model.document import DocumentCheckpoint, LiveDocument
+from cluster.shard.model.entries import CommandKind, Entry, LogCommand, floors_of
+from cluster.shard.model.epochs import epoch_after
+from cluster.shard.model.floors import NO_FLOOR, Floor, PurgeNote, merged
+from cluster.shard.persistence.cache import DocumentCache
+from cluster.storage.engine import Batch
+from cluster.storage.history import HistoryStore
+
+PURGER: Final = str(Principal("purge", "moot"))
+"""The principal that sends purges. Clients cannot impersonate it, because gateways reject the authority `moot`."""
+
+_PURGE: Final = int(CommandKind.PURGE)
+
+
+def command(document: DocumentId) -> LogCommand:
+    """Build the command that purges a document."""
+    return LogCommand(_PURGE, *document, "", b"", PURGER, b"", 0, 0, b"")
+
+
+def floor_of(record: DocumentCheckpoint, lineage: Lineage, *, deleted: bool) -> Floor:
+    """Return the floor that covers one document. `deleted` is whether its space was deleted."""
+    sessions_ms = [created_ms(each.session) for each in record.sessions.sessions if each.last]  # keys carry no time
+    newest_ms = max([record.sessions.forgotten_before_ms, *sessions_ms])
+    return Floor(epoch_after(record, lineage), newest_ms, record.applied_through, deleted)
+
+
+def is_purge(entry: Entry) -> bool:
+    """Whether an entry purges documents."""
+    return bool(entry.commands) and entry.commands[0].kind == _PURGE
+
+
+def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryStore, batch: Batch) -> list[LiveDocument]:
+    """Apply an entry of purges, and return the documents, which are now blank. Raises StorageDamaged."""
+    note, floors = cache.purged, floors_of(entry)
+    if index <= note.through:
+        return []
+    assert not cache.parked, "a parked document may lack a checkpoint, so replay would skip its creation"
+    documents = [DocumentId(each.space, each.key) for each in entry.commands]
+    blanks = [blank for document in documents if (blank := cache.purge(document, index, batch)) is not None]
+    # Many range deletions would slow down reads, so the history of a deleted space is removed later, in one.
+    deleted = {space for space, floor in floors.items() if floor.deleted}
+    for blank in blanks:
+        if blank.id.space not in deleted:
+            history.delete(batch, blank.id)
+    cache.note_purged(PurgeNote(merged(note.floors, floors), index, tuple(sorted({*note.unswept, *deleted}))), batch)
+    return blanks
+
+
+def start_from_floor(live: LiveDocument, floors: Mapping[str, Floor]) -> None:
+    """Prepare a document that was never created for an entry with these floors.
+
+    The values are assigned, not raised, because only some replicas have kept the document in memory since an earlier entry.
+    """
+    floor = floors.get(live.id.space, NO_FLOOR)
+    live.purged_epoch = floor.epoch
+    if not live.applied_through:
+        live.sessions.forgotten_before_ms = floor.sessions_ms

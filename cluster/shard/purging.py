@@ -1,0 +1,208 @@
+"""The incremental jobs that purge a shard's documents and reclaim their disk space. `cluster.core.replicas.purger` runs them.
+
+A job derives its work from the stored shard and the cluster metadata, so it can be abandoned at any step and started again.
+Each step must run before the turn writes anything, so that the store includes every saved document.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.errors import StorageDamaged
+from cluster.ids import DocumentId, LogIndex
+from cluster.shard.apply import purges
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.document import DocumentCheckpoint, decode_record
+from cluster.shard.model.entries import ENTRY_BYTES_MAX, SPLIT_MARK, decode_entry
+from cluster.shard.model.floors import Floor, merged
+from cluster.shard.model.metadata_cache import space_deleted
+from cluster.shard.model.usage import ACCOUNTS
+from cluster.shard.persistence.purged_history import drop_purged
+from cluster.shard.replica import ShardReplica
+from cluster.storage import keys
+from cluster.storage.engine import Family
+
+AT_ONCE: Final = 128
+"""The number of documents per step, which takes a few milliseconds."""
+
+BYTES_AT_ONCE: Final = 128 * 1024
+
+PAUSE_MS: Final = 5.0
+"""The pause between steps, which leaves time for other documents."""
+
+RETRY_MS: Final = 250.0
+
+TRUNCATIONS_MAX: Final = 240
+"""The attempts to truncate a log that a follower or the archive still needs. After that, daily retention takes over."""
+
+Job = Iterator[float]
+"""Performs one step per iteration, and yields the pause before the next in milliseconds. May raise StorageDamaged."""
+
+Scrub = Callable[[Family, bytes, bytes], None]
+"""Requests a background compaction of a key range whose deletions have been written."""
+
+
+def holds_documents(replica: ShardReplica, space: str) -> bool:
+    """Whether a replica stores any checkpoint of a space. Raises StorageDamaged."""
+    return any(replica.cache.records.scan(replica.cache.generation, space, "", None, 1))
+
+
+class Proposer:
+    """The jobs with which a leader proposes purges. They end with its term."""
+
+    def __init__(self, replica: ShardReplica, turn: ReadyBuilder, clock: Callable[[], float]) -> None:
+        self._replica = replica
+        self._turn = turn
+        self._clock = clock
+        self._term = replica.request_tracker.led_term
+
+    def purge_spaces(self, deleted: frozenset[str]) -> Job:
+        """End the watches of deleted spaces, and purge their documents and accounts."""
+        replica = self._replica
+        for name in [name for name in replica.fanout.documents if name[0] in deleted]:
+            replica.fanout.end_document(DocumentId(*name), space_deleted(name[0]), self._turn)
+        yield from self._await_applied()  # earlier entries may create documents, but later ones cannot
+        after = b""
+        while self._leads and (first := replica.stored.read(replica.cache.generation, after, 1)):
+            space = keys.document_of(first[0][0]).space
+            if space not in deleted and space != ACCOUNTS:
+                after = keys.after_prefix(keys.record_name(DocumentId(space, "")))
+                yield 0.0
+                continue
+            page = replica.stored.read(replica.cache.generation, after, BYTES_AT_ONCE)[:AT_ONCE]
+            stored = {keys.document_of(name): body for name, body in page}
+            doomed = [each for each in stored if (each.key if each.space == ACCOUNTS else each.space) in deleted]
+            if self._propose({each: decode_record(stored[each]) for each in doomed}):
+                after = page[-1][0]
+                yield from self._await_applied()
+            else:
+                yield RETRY_MS
+
+    def purge_erased(self, before_ms: int) -> Job:
+        """Purge the tombstones of the documents that were erased by this time. Those in use are left for the next job."""
+        cache, after = self._replica.cache, b""
+        while self._leads and (names := cache.records.erased(cache.generation, after, before_ms, AT_ONCE)):
+            in_flight, doomed, size = self._in_flight(), {}, 0
+            for name in names:
+                after, (erased_ms, document) = name, keys.due_of(name)
+                body = None if document in in_flight or document in cache.held else cache.record(document)
+                if body is not None and (record := decode_record(body)).erased_ms == erased_ms:
+                    doomed[document] = record
+                    size += len(body)
+                if size >= BYTES_AT_ONCE:
+                    break
+            if not self._propose(doomed):
+                return
+            yield from self._await_applied()
+
+    @property
+    def _leads(self) -> bool:
+        return self._replica.leads and self._replica.request_tracker.led_term == self._term
+
+    def _await_applied(self) -> Job:
+        last = self._replica.raft.last_index
+        yield PAUSE_MS
+        while self._leads and self._replica.settled < last:
+            yield PAUSE_MS
+
+    def _in_flight(self) -> set[tuple[str, str]]:
+        """Return the documents of unapplied entries. One of those may recreate a document, which a purge would then destroy."""
+        raft, index = self._replica.raft, self._replica.applied
+        names: set[tuple[str, str]] = set()
+        while index < raft.last_index:
+            for run in raft.entries(LogIndex(index + 1), raft.last_index, ENTRY_BYTES_MAX):
+                entries = [decode_entry(payload) for payload in run.payloads if payload and payload[0] != SPLIT_MARK]
+                names.update((each.space, each.key) for entry in entries for each in entry.commands)
+                index = run.last_index
+        return names
+
+    def _propose(self, records: dict[DocumentId, DocumentCheckpoint]) -> bool:
+        """Propose to purge these documents. Return False if that is not possible now."""
+        replica, cache = self._replica, self._replica.cache
+        if not records:
+            return True
+        if cache.parked or replica.retention.sending or any(each in cache.held for each in records):
+            return False
+        floors: dict[str, Floor] = {}
+        for (space, _), record in records.items():
+            floors = merged(floors, {space: purges.floor_of(record, cache.lineage, deleted=space in replica.metadata.deleted)})
+        cache.proposed_floors = merged(cache.proposed_floors, floors)
+        return replica.request_tracker.propose_now(list(map(purges.command, records)), self._clock(), self._turn) is not None
+
+
+class Sweeper:
+    """The jobs with which any replica removes what purges have left on its disk."""
+
+    def __init__(self, replica: ShardReplica, turn: ReadyBuilder, clock: Callable[[], float], scrub: Scrub) -> None:
+        self._replica = replica
+        self._turn = turn
+        self._clock = clock
+        self._scrub = scrub
+        self._generation = replica.cache.generation
+
+    def sweep(self, on_freed: Callable[[], None]) -> Job:
+        """Delete the histories of purged documents. `on_freed` is called when a deleted space has left the replica."""
+        replica, cache = self._replica, self._replica.cache
+        for space in cache.purged.unswept:
+            floor = cache.purged.floors[space]
+            if not floor.deleted:
+                yield from self._sweep_documents(space)
+            elif holds_documents(replica, space):
+                continue  # more purges will follow
+            elif self._next_history(DocumentId(space, "")) is not None:
+                yield from self._free(space)
+                on_freed()
+            if self._is_overtaken:
+                return
+            if cache.purged.floors[space].deleted == floor.deleted:
+                unswept = tuple(each for each in cache.purged.unswept if each != space)
+                cache.note_purged(replace(cache.purged, unswept=unswept), self._turn.batch)
+            yield PAUSE_MS
+
+    def truncate_log(self) -> Job:
+        """Truncate and compact the applied part of the log."""
+        replica, through = self._replica, self._replica.applied
+        for _ in range(TRUNCATIONS_MAX):
+            if replica.health.may_apply and replica.save_some(through, self._turn):
+                replica.compact(self._clock(), self._turn, through)
+            yield RETRY_MS
+            if replica.log.snapshot.index >= through:
+                break
+        self._scrub(Family.LOG, keys.log_entry(replica.id, 0), keys.log_entry(replica.id, through + 1))
+
+    @property
+    def _is_overtaken(self) -> bool:
+        """Whether more history is arriving, after which the sweep must start over."""
+        return self._replica.cache.generation != self._generation or self._replica.stored.expects_history
+
+    def _next_history(self, after: DocumentId) -> DocumentId | None:
+        found = self._replica.stored.history.next_document(after)
+        return found if found is not None and found.space == after.space else None
+
+    def _sweep_documents(self, space: str) -> Job:
+        after = DocumentId(space, "")
+        while not self._is_overtaken and (document := self._next_history(after)) is not None:
+            with suppress(StorageDamaged):  # a later read of that document reports the corruption
+                drop_purged(self._replica.cache, self._replica.stored.history, document, self._turn.batch)
+            after = document
+            yield 0.0
+
+    def _free(self, space: str) -> Job:
+        shard = self._replica.id
+        self._replica.stored.history.delete_space(self._turn.batch, space)
+        yield PAUSE_MS
+        generation = keys.records_prefix(shard, self._generation)
+        prefixes = {
+            Family.RECORDS: keys.record(generation, DocumentId(space, "")),
+            Family.HISTORY: keys.history_space(shard, space),
+            Family.WAITS: generation,
+        }
+        for family, prefix in prefixes.items():
+            self._scrub(family, prefix, keys.after_prefix(prefix))
+        if self._generation:  # the replica may have skipped the purges through a snapshot
+            for family in (Family.RECORDS, Family.WAITS):
+                self._scrub(family, keys.records_prefix(shard, 0), generation)

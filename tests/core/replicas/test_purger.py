@@ -1,0 +1,188 @@
+"""Tests that purges remove every byte of a key, and that no position or command repeats afterward."""
+
+from __future__ import annotations
+
+import base64
+from typing import Any
+
+import msgspec
+import pytest
+
+from cluster.core.config import CoreConfig
+from cluster.ids import DocumentId, ShardId
+from cluster.session.identity import new_identity
+from cluster.session.operations import Kind
+from cluster.shard import purging
+from cluster.shardmap.hashing import key_hash
+from cluster.storage.engine import Family
+from tests.core.clients import test_feeds as feeds
+from tests.core.replicas.test_splits import divided
+from tests.core.tally import BUNDLE
+from tests.core.world import Client, World, failure_of, tallies
+
+SHARD = ShardId(1)
+KEY = "private-key"
+QUICK = CoreConfig(tombstones_kept_ms=1_000, log_kept_ms=500)
+
+
+def started(core: CoreConfig = QUICK) -> tuple[World, Client]:
+    world, client = tallies("other", shards=1, core=core)
+    world.tell_system("require", {"protocol": 4})
+    world.run_until(lambda: all(node.core.metadata.semantics == 4 for node in world.nodes.values()))
+    return world, world.client(world.leader_of(SHARD).name)
+
+
+def traces(world: World, key: str = KEY) -> set[Family]:
+    """The column families in which any running node stores the key."""
+    engines = [node.engine for node in world.nodes.values() if node.up]
+    rows = [(family, name + value) for each in engines for family in Family for name, value in each.scan(family, b"", b"\xff")]
+    return {family for family, row in rows if key.encode() in row}
+
+
+def erase(client: Client, key: str = KEY, **more: Any) -> None:
+    client.result(Kind.ERASE, key, "", {"reason": "on request"}, **more)
+
+
+def await_purge(world: World) -> None:
+    world.run_until(lambda: traces(world) <= {Family.LOG})
+
+
+def force_snapshot(world: World) -> None:
+    """Restart the running nodes until the one that is down cannot catch up from the leader's log."""
+    leader = world.leader_of(SHARD)
+    (follower,) = [node for node in world.others(leader) if node.up]
+    replica = follower.core.replicas[SHARD]
+    world.run_until(lambda: replica.log.snapshot.index == leader.core.replicas[SHARD].applied)
+    leader.crash()
+    next(node for node in world.others(leader, follower)).boot()
+    world.run_until(
+        lambda: all(node.core.replicas[SHARD].applied > replica.log.snapshot.index for node in world.holders(SHARD))
+    )
+    leader.boot()
+
+
+def test_an_erased_key_leaves_the_store_and_the_usage() -> None:
+    world, client = started()
+    client.create(KEY)
+    erase(client)
+    assert list(client.node.core.usage.spaces["tally"].documents.by_name) == ["other"]
+    assert Family.RECORDS in traces(world)
+    world.run_until(lambda: not traces(world))
+    assert failure_of(client.insist(Kind.READ, KEY)).reason == "UNKNOWN_DOCUMENT"
+    assert Family.HISTORY in traces(world, "other")
+
+
+def test_neither_a_position_nor_a_command_repeats_after_a_purge_and_a_restart() -> None:
+    world, client = started(CoreConfig(tombstones_kept_ms=1_000))
+    first = {"session": new_identity(world.wall_ms, bytes(10)), "sequence": 1}
+    client.result(Kind.CREATE, KEY, **first)
+    erase(client)
+    await_purge(world)
+    world.restart_all(lose_unsynced=False)
+    client = world.client()
+    assert failure_of(client.insist(Kind.CREATE, KEY, **first)).reason == "OUTCOME_UNKNOWN"
+    assert client.insist(Kind.CREATE, KEY, session=new_identity(world.wall_ms, bytes(10)), sequence=1).epoch == 2
+    assert client.insist(Kind.READ, "other").epoch == 1
+
+
+def test_replay_does_not_run_the_commands_of_a_purged_document() -> None:
+    world, client = started(CoreConfig(tombstones_kept_ms=500))
+    client.result(Kind.SEND, "other", "add", {"amount": 1})  # it stays unsaved, so replay starts here
+    client.create(KEY)
+    erase(client)
+    await_purge(world)
+    client.node.marker.ran.clear()
+    world.restart_all(lose_unsynced=False)
+    world.run_until(lambda: client.node.core.replicas[SHARD].applied > client.node.core.replicas[SHARD].cache.purged.through)
+    assert [shard for shard, _, _ in client.node.marker.ran].count(SHARD) == 1
+
+
+def test_a_creation_in_flight_is_not_purged() -> None:
+    world, client = started(CoreConfig())
+    client.create(KEY)
+    erase(client)
+    replica = client.node.core.replicas[SHARD]
+    creation = client.submit(Kind.CREATE, KEY)
+    world.run_until(lambda: replica.raft.last_index > replica.applied)
+    next(purging.Proposer(replica, client.node.core._turn, lambda: world.now_ms).purge_erased(world.wall_ms))
+    assert client.reply_to(creation).epoch == 2
+    assert client.insist(Kind.SEND, KEY, "add", {"amount": 1}).index == 2
+
+
+@pytest.mark.parametrize("reused", [False, True])
+def test_a_replica_that_skips_a_purge_loses_the_history_and_learns_the_floor(reused: bool) -> None:
+    world, client = started()
+    client.create(KEY)
+    away = world.others(client.node)[0]
+    world.run_until(lambda: len(set(world.records(KEY))) == 1)
+    away.crash(lose_unsynced=False)
+    erase(client)
+    await_purge(world)
+    if reused:
+        client.create(KEY)
+    force_snapshot(world)
+    replica = away.core.replicas[SHARD]
+    world.run_until(lambda: not replica.incomplete and not replica.cache.purged.unswept)
+    assert (replica.cache.generation, replica.cache.floor("tally").epoch) == (1, 1)
+    assert replica.stored.history.epochs(DocumentId("tally", KEY)) == ([2] if reused else [])
+
+
+@pytest.mark.parametrize("purged_first", [False, True])
+def test_a_child_shard_inherits_tombstones_and_floors(purged_first: bool) -> None:
+    world, client = started()
+    client.create(KEY)
+    erase(client)
+    if purged_first:
+        await_purge(world)
+    world.tell_system("split", {"shard": SHARD, "at": key_hash("tally", KEY)})
+    world.run_until(lambda: divided(world) and not traces(world))
+    assert client.insist(Kind.CREATE, KEY).epoch == 2
+
+
+def test_a_feed_that_missed_a_purged_document_must_start_over() -> None:
+    world, client = feeds.started(shards=1, core=QUICK)
+    feeds.put(client, KEY, 5)
+    prompt, late = feeds.Follower(client), feeds.Follower(client)
+    assert KEY in prompt.catch_up()
+    assert KEY in late.catch_up()
+    for _ in range(2):  # the second erasure changes no export
+        erase(client, space="score")
+        assert KEY not in prompt.catch_up()
+    await_purge(world)
+    assert failure_of(feeds.asked(client, late.after)).reason == "HISTORY_TRIMMED"
+    fresh = feeds.Follower(client)
+    assert prompt.catch_up() == fresh.catch_up() == fresh.catch_up()
+
+
+@pytest.mark.parametrize("interrupted", [False, True])
+def test_a_deleted_space_leaves_nothing(interrupted: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(purging, "AT_ONCE", 2)
+    world, client = started(CoreConfig())
+    client.deploy("tally2", BUNDLE)
+    client.result(Kind.CREATE, "kept", space="tally2")
+    client.create(*[f"{KEY}{number}" for number in range(9)])
+    client.result(Kind.WATCH, f"{KEY}8", credit=1000)
+    world.tell_system("configure", {"space": "tally", "steps_max": 1000})
+    world.tell_system("fund", {"space": "tally", "steps": 1000})
+    world.tell_system("delete_space", {"space": "tally"})
+    world.run_until(lambda: client.deltas[-1].failure is not None)
+    assert failure_of(client.deltas[-1]).message == "space tally was deleted"
+    for kind in (Kind.READ, Kind.CREATE):
+        assert failure_of(client.insist(kind, f"{KEY}8")).reason == "UNKNOWN_SPACE"
+    if interrupted:
+        assert Family.RECORDS in traces(world)
+        world.restart_all()
+    world.run_until(lambda: not traces(world))
+    client = world.client()
+    metadata = client.node.core.metadata.current
+    assert ([each.name for each in metadata.spaces], metadata.settings, metadata.balances) == (["tally2"], (), ())
+    assert {Family.RECORDS, Family.HISTORY} <= traces(world, "kept")
+    assert client.insist(Kind.CREATE, "new", space="tally2").epoch == 1
+    assert not msgspec.json.decode(client.decide("delete_space", space="tally").payload)["changed"]
+    again = client.decide("deploy", space="tally", bundle=base64.b64encode(BUNDLE).decode())
+    assert "cannot be reused" in failure_of(again).message
+
+
+def test_nothing_is_purged_while_older_nodes_may_join() -> None:
+    _, client = tallies()
+    assert "finish-upgrade" in failure_of(client.decide("delete_space", space="tally")).message
