@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ERASURES, OPERATOR_EDITS, THAWS
+from chaos.mutants.reach import ERASURES, OPERATOR_EDITS, PURGES, THAWS
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Outcome
 from cluster.session.table import SessionTable
-from cluster.shard.apply import forks, thaws
+from cluster.shard.apply import forks, purges, thaws
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind
@@ -142,3 +142,8 @@ def erasure_keeps_answers(patch: Patch) -> None:
 @mutant("a replica that was away keeps the history that the others have erased", ERASURES)
 def erased_history_stays_where_it_was(patch: Patch) -> None:
     patch.set(snapshot, "erases", lambda body: False)
+
+
+@mutant("a key that is reused after a purge starts at the first epoch again", PURGES)
+def floor_ignored(patch: Patch) -> None:
+    patch.set(purges, "start_from_floor", lambda live, floors: None)

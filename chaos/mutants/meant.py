@@ -53,7 +53,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "passing": ("passing", "liveness"),
     "connections": ("connections", "liveness"),
     "upgrades": (*_STATE, "upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "liveness"),
-    "by_hand": (*_STATE, "by hand", "thaws", "erasures", "alarms", "watches", "liveness"),
+    "by_hand": (*_STATE, "by hand", "thaws", "erasures", "purges", "alarms", "watches", "liveness"),
     "waiting": ("alarms", "asks", "time", "equal replicas", "divergence", "liveness"),
     "working": ("kiosks", "liveness"),
     "links": ("links", "liveness"),

@@ -22,6 +22,7 @@ from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
 from chaos.sim.gateway_partition import Parting, parting_of
 from chaos.sim.impatience import is_impatient
+from chaos.sim.purges import has_purges
 from chaos.sim.scenario import PATIENT_MS, Scenario, deafens
 from cluster.session.operations import Kind
 from cluster.shard.reads.viewers import USUAL_CROWDS
@@ -205,6 +206,7 @@ ARCHIVED_HISTORY = Reach("archives, old history", lambda scenario: ARCHIVES.reac
 OPERATOR_EDITS = Reach("operator edits", lambda scenario: scenario.operator_edits)
 TRANSFERS = Reach("transfers", lambda scenario: scenario.transfers)
 ERASURES = Reach("erasures", lambda scenario: scenario.erasures)
+PURGES = Reach("purges", has_purges)
 RESTORED_ERASURES = Reach(
     "erasures, restores",
     lambda scenario: scenario.erasures and scenario.archive is not None and scenario.archive.restored,

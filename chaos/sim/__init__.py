@@ -57,6 +57,7 @@ Clients and operators:
     payments.py             prepays a space and exhausts its balance
     operator_edits.py       repairs and forks documents
     erasures.py             erases documents or their history
+    purges.py               purges erased keys and deletes spaces
     uploading.py            clients that upload large files
     transfers.py            exports a space and imports it into another
     orders.py               operator requests with known expected responses

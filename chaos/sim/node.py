@@ -248,6 +248,7 @@ class SimulatedNode:
                 archive=archive.config if archive is not None else None,
                 uploads_kept_ms=UPLOADS_KEPT_MS,
                 log_kept_ms=LOG_KEPT_MS if self.world.scenario.erasures else CoreConfig().log_kept_ms,
+                tombstones_kept_ms=self.world.tombstones_kept_ms,
                 history_ms=self.world.scenario.history_ms,
             ),
             compaction=CompactionConfig(limits.every_entries, limits.kept_entries, limits.lagging_entries),

@@ -58,6 +58,7 @@ from chaos.sim.power_cuts import cut_power
 from chaos.sim.privacy import spaces as privacy_spaces
 from chaos.sim.privacy.run import run_episodes
 from chaos.sim.privacy.world import PrivacyWorld
+from chaos.sim.purges import Purges, has_purges
 from chaos.sim.quiescence import await_quiescence
 from chaos.sim.raft_coverage import observed
 from chaos.sim.restoring import restore_archive
@@ -280,6 +281,8 @@ def _run_phases(world: World) -> float:
         observer.finished()
     if scenario.archive is not None and scenario.archive.restored:
         restore_archive(world)
+    if has_purges(scenario):
+        Purges(world).run()
     return healed_ms
 
 

@@ -107,6 +107,7 @@ from chaos.sim.watchers import Watchers
 from chaos.sim.workload import Work
 from cluster import examples
 from cluster.core import frames
+from cluster.core.config import TOMBSTONES_KEPT_MS
 from cluster.core.lanes import Lane
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
@@ -244,6 +245,7 @@ class World:
         """Each node's disk and shard count when the faults ended, if one node will later be recovered from that state."""
         self.shelving = Shelving(self)
         self.erased = Erased(self)
+        self.tombstones_kept_ms: float = TOMBSTONES_KEPT_MS
         self.known_clocks = KnownClocks(self)
         self.files = Files(self)
         self.kiosks = Kiosks(self)

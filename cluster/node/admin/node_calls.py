@@ -63,7 +63,7 @@ ADDED: Final = {
     "DeploySpace": {"warnings": 2},
     "ListSpaces": {"exposures": 3},
     "GetUsage": {"steps_read": 2},
-    "EraseDocument": {"archive_keeps_versions": 2},
+    "EraseDocument": {"archive_keeps_versions": 2, "key_clear_ms": 3},
     "ReadHistory": {"commands.asks_bytes_max": 2},
     "ListAccess": {"authorities.client_id": 2, "authorities.reach": 2, "grants.authority": 2},
     "ListDivergences": {"divergences.next_epoch": 3},

@@ -26,7 +26,7 @@ QUICK = CoreConfig(tombstones_kept_ms=1_000, log_kept_ms=500)
 
 
 def started(core: CoreConfig = QUICK) -> tuple[World, Client]:
-    world, client = tallies("other", shards=1, core=core)
+    world, _ = tallies("other", shards=1, core=core)
     world.tell_system("require", {"protocol": 4})
     world.run_until(lambda: all(node.core.metadata.semantics == 4 for node in world.nodes.values()))
     return world, world.client(world.leader_of(SHARD).name)
@@ -48,7 +48,7 @@ def await_purge(world: World) -> None:
 
 
 def force_snapshot(world: World) -> None:
-    """Restart the running nodes until the one that is down cannot catch up from the leader's log."""
+    """Bring back the node that is down under a new leader, which has not retained its log for it."""
     leader = world.leader_of(SHARD)
     (follower,) = [node for node in world.others(leader) if node.up]
     replica = follower.core.replicas[SHARD]
