@@ -229,6 +229,7 @@ class UnknownSpace(RejectedError):
     """No space with this name is deployed.
 
     space: the name of the space.
+    deleted: `true` if the space was deleted.
     """
 
 

@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.errors import ClusterError, HandlerFailed, InvalidBundle, PermissionDenied, Unauthenticated, Unavailable
+from cluster.errors import (
+    ClusterError,
+    HandlerFailed,
+    InvalidBundle,
+    PermissionDenied,
+    Unauthenticated,
+    Unavailable,
+    UnknownSpace,
+)
 
 
 class Unreached(Unavailable):
@@ -111,6 +119,8 @@ def next_step(error: ClusterError) -> str:
         return NEXT_STEPS[HandlerFailed.reason]
     if isinstance(error, Unauthenticated) and error.details.get("cause", "plain_text") not in _NO_TOKEN:
         return ""
+    if isinstance(error, UnknownSpace) and error.details.get("deleted"):
+        return "moot space list shows the deployed spaces"
     if isinstance(error, InvalidBundle):
         first = error.details.get("first", "")
         return NEXT_STEPS[error.reason].replace("CODE", first) if first else ""

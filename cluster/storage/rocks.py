@@ -39,8 +39,10 @@ from typing import Final
 from rocksdict import (
     AccessType,
     BlockBasedOptions,
+    BottommostLevelCompaction,
     Cache,
     ColumnFamily,
+    CompactOptions,
     DBCompressionType,
     DBRecoveryMode,
     Options,
@@ -514,15 +516,19 @@ class RocksEngine:
                 if self._takes_writes:
                     self._families[family].flush(True)
         for family, deleted in ranges.items():
-            self._compact(family, deleted)
+            self._compact(family, deleted, rewrite=family is not Family.BUNDLES)
         if self._takes_writes:
             self._scrubbed = {family: len(deleted) for family, deleted in ranges.items()}
 
-    def _compact(self, family: Family, ranges: list[KeyRange]) -> None:
+    def _compact(self, family: Family, ranges: list[KeyRange], *, rewrite: bool = False) -> None:
+        """Compact key ranges. Without `rewrite`, RocksDB may only move a file to the last level, with its deleted keys."""
+        options = CompactOptions()
+        if rewrite:
+            options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
         for start, end in ranges:
             with self._reclaiming:
                 if self._takes_writes:
-                    self._families[family].compact_range(start, end)
+                    self._families[family].compact_range(start, end, options)
 
     def _deleted(self, family: Family) -> list[KeyRange]:
         """Return the key ranges of the table files that contain deletions, after flushing recent deletions from memory."""

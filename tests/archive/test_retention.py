@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from cluster.archive.bases import BaseEnd
+from cluster.archive.erased import ErasedName
 from cluster.archive.logs import LogPart
 from cluster.archive.names import DAY_MS, BaseName, day_of, pack_name
-from cluster.archive.retention import Needed, needed_for
+from cluster.archive.retention import Needed, needed_for, outlived_markers
 from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.shardmap.hashing import HASH_SPACE
 
@@ -198,3 +199,20 @@ def test_what_is_needed_does_not_depend_on_what_is_deleted() -> None:
     for base in [base for base in bases if not before.has_base(base)]:
         del bases[base]
         assert bases.needed() == before
+
+
+def test_an_erasure_marker_expires_once_nothing_older_can_be_restored() -> None:
+    bases = Bases()
+    bases.add(1, 10, 30)  # from before the split of shard 2
+    bases.add(2, 50, 20, owns=(HALF, HASH_SPACE))
+    markers = [ErasedName(ShardId(2), 0, LogIndex(entry), 0) for entry in (40, 60)]
+
+    def expired(*old_parts: LogPart) -> list[ErasedName]:
+        needed = bases.needed()
+        assert needed is not None
+        return outlived_markers(markers, needed, bases, old_parts)
+
+    assert expired() == []
+    bases.add(1, 30, 20, owns=(0, HALF))
+    assert expired() == markers[:1]
+    assert expired(LogPart(ShardId(1), (), LogIndex(1), LogIndex(5))) == []

@@ -21,6 +21,7 @@ from tests.cli.scripted import ScriptedNode, typed
         ),
         ({"archive_clear_ms": DAY_MS, "archive_keeps_versions": True}, "the bucket keeps deleted objects as old versions"),
         ({"archive_keeps": True}, "the archive keeps everything (archive_days = 0)"),
+        ({"key_clear_ms": DAY_MS}, "its key remains in `moot doc log` until 1970-01-02 00:00 UTC"),
     ],
 )
 async def test_it_says_when_the_last_traces_are_gone(

@@ -6,7 +6,8 @@ import pytest
 
 from chaos.live.processes import LiveCluster
 from cluster.command_errors import Exit
-from cluster.errors import DocumentDeleted
+from cluster.errors import DocumentDeleted, UnknownSpace
+from cluster.examples import chat
 from tests.end_to_end.clusters import moot_prints
 
 
@@ -42,3 +43,18 @@ async def test_a_document_loses_its_past_and_then_everything(live: LiveCluster) 
     assert shown.json["value"]["title"] == "new", shown.err
     never = await moot_prints(live, "doc", "erase", "chat/nobody", "--reason", "typo", "--json")
     assert (never.code, never.json["error"]["reason"]) == (Exit.REFUSED, "UNKNOWN_DOCUMENT")
+
+
+async def test_a_space_is_deleted_only_after_confirmation(live: LiveCluster) -> None:
+    await moot_prints(live, "space", "deploy", "doomed", chat.__file__)
+    async with live.client(principal="ann@acme") as ann:
+        room = ann.document("doomed", "lobby")
+        await room.create({"title": "tea"})
+        assert (await moot_prints(live, "space", "delete", "doomed")).code == Exit.USAGE
+        async with room.watch() as watch:
+            await anext(watch)
+            done = await moot_prints(live, "space", "delete", "doomed", "--yes", "--json")
+            assert (done.json["changed"], done.json["done"]) == (True, True), done.err
+            with pytest.raises(UnknownSpace):
+                await anext(watch)
+    assert "doomed" not in (await moot_prints(live, "space", "list")).out

@@ -58,3 +58,9 @@ def test_refusals_do_not_fill_the_log_and_hide_no_failed_proofs(
     now_s += 1
     audit.refused("mallory@acme", "Read", "chat/another")
     assert f"{2_000 - audit.REFUSALS_PER_SECOND} more refusals" in caplog.text
+
+
+def test_the_key_of_an_erased_document_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, "cluster.audit")
+    audit.admin_call("wendy@staff", "10.0.0.7", "EraseDocument", {"document": {"space": "chat", "key": "ann"}}, "ok")
+    assert '"target": "chat"' in caplog.text

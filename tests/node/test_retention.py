@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.archive.bases import decode_end, encode_end
+from cluster.archive.erased import hash_of
 from cluster.archive.files import FileName
 from cluster.archive.hints import NamedAgain
 from cluster.archive.history import HistoryName, encode_history
@@ -20,6 +21,7 @@ from cluster.archive.names import (
     BASES,
     CODE,
     DAY_MS,
+    ERASED,
     FILES,
     HINTS,
     LOGS,
@@ -30,10 +32,12 @@ from cluster.archive.names import (
     pack_name,
     parse_base_name,
 )
+from cluster.archive.objects import unseal
 from cluster.archive.packs import Pack, encode_pack
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.archiving.known import KnownHistory
 from cluster.errors import ArchiveDamaged, InvalidRequest, Unavailable
+from cluster.ids import DocumentId
 from cluster.node import retention
 from cluster.node.object_store import ObjectStore
 from cluster.node.retention import delete_outdated, judged
@@ -117,6 +121,38 @@ def test_an_archive_is_sound_after_each_object_that_is_deleted(written: Written,
         restored(left, at_ms=min(written.moments))
     begins = datetime.strptime(told.value.message.partition("back to ")[2][:16], "%Y-%m-%d %H:%M").replace(tzinfo=UTC)
     assert restored(left, at_ms=begins.timestamp() * 1000)
+
+
+def test_an_erased_key_leaves_the_archive(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr("cluster.core.replicas.purger.ROUND_MS", 200.0)
+    world, store, client = started(ArchiveConfig(every_ms=200, base_every_ms=500), cluster_id=bytes.fromhex(CLUSTER))
+    world.tell_system("require", {"protocol": 4})
+    gone, reused = DocumentId("tally", "private-key"), "reused"
+    client.create(gone.key, reused)
+    for key in (gone.key, reused):
+        client.result(Kind.ERASE, key, "", {"reason": "on request"})
+    for day in range(DAYS + 1):
+        add(client, store, 1)
+        store.run(1_000)
+        if day == 2:
+            client.create(reused)
+            store.run(250)
+            assert record(restored(store), reused) == record(world, reused)
+        for node in world.nodes.values():
+            node.clock_ahead_ms += DAY_MS
+    for name, body in store.objects.items():
+        (tmp_path / CLUSTER / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / CLUSTER / name).write_bytes(body)
+
+    def mentions(name: str) -> bool:
+        body = store.objects[name]
+        frames = unseal(name, body, CLUSTER, object)[1] if name.startswith((BASES, LOGS)) else []
+        return any(form in data for data in (body, *frames) for form in (gone.key.encode(), hash_of(CLUSTER, gone)))
+
+    traces = set(filter(mentions, store.objects))
+    assert {name.partition("/")[0] + "/" for name in traces} == {BASES, LOGS, ERASED}
+    verdicts = judged(ObjectStore(str(tmp_path), CLUSTER), CLUSTER, KEPT, world.wall_ms + DAYS * DAY_MS, KNOWN)
+    assert traces <= {name for name, is_outdated in verdicts if is_outdated}
 
 
 def test_packs_go_when_nothing_needs_them_and_documents_that_rest_come_back(

@@ -216,6 +216,16 @@ class TestScrub:
         engine.close()
         assert ErasedRanges(tmp_path).ranges == []
 
+    def test_deleted_keys_leave_the_tables(self, tmp_path: Path) -> None:
+        engine, key, batch = RocksEngine.open(tmp_path), b"k" + os.urandom(32), Batch()
+        batch.put(Family.RECORDS, key, b"value")
+        batch.delete(Family.RECORDS, key)
+        engine.write(batch)
+        engine.scrub_later(Family.RECORDS, b"k", b"l")
+        self.look(engine, 0.0)
+        engine.close()
+        assert not [file for kind in ("*.sst", "*.log") for file in tmp_path.glob(kind) if key in file.read_bytes()]
+
     async def test_files_that_are_erased_meanwhile_wait_for_the_next_time(self, tmp_path: Path) -> None:
         engine = RocksEngine.open(tmp_path)
         photo, film = os.urandom(2 * PART_BYTES), os.urandom(3 * PART_BYTES)

@@ -22,7 +22,7 @@ from cluster.shardmap.map import SYSTEM_SPACE
 
 def space_deleted(name: str) -> UnknownSpace:
     """Return the error for an operation on a deleted space."""
-    return UnknownSpace(f"space {name} was deleted", space=name)
+    return UnknownSpace(f"space {name} was deleted", space=name, deleted="true")
 
 
 class MetadataCache:

@@ -10,6 +10,7 @@ import pytest
 
 import chaos.sim.documents.mirror
 from cluster.access import Role
+from cluster.core.config import CoreConfig
 from cluster.documents.deploy.bundle import from_path, from_source
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.session.operations import Kind
@@ -94,6 +95,20 @@ def test_a_deleted_document_shows_nothing_and_a_new_one_of_its_name_shows_its_ow
     comes_to_see(world, client, "a", 7)
     ask(client, Kind.DELETE, "b")
     comes_to_see(world, client, "a", None)
+    ask(client, Kind.CREATE, "b")
+    comes_to_see(world, client, "a", 0)
+
+
+def test_a_link_that_missed_an_erasure_loses_its_value_after_the_purge(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, client = mirrors("a", "b", core=CoreConfig(tombstones_kept_ms=500))
+    ask(client, Kind.SEND, "b", "put", number=7)
+    ask(client, Kind.SEND, "a", "look", keys=["b"])
+    comes_to_see(world, client, "a", 7)
+    with monkeypatch.context() as patched:
+        patched.setattr("cluster.shard.reads.subscribers.Subscribers.changed", lambda *given: None)
+        ask(client, Kind.ERASE, "b", reason="on request")
+    comes_to_see(world, client, "a", None)
+    assert world.leader("b", SPACE).core.replicas[world.shard_of("b", SPACE)].cache.floor(SPACE).epoch == 1
     ask(client, Kind.CREATE, "b")
     comes_to_see(world, client, "a", 0)
 
