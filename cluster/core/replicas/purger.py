@@ -61,9 +61,10 @@ class Purger:
                 self.look_at(replica)
         if now_ms - self._round_ms >= min(ROUND_MS, self._kept_ms):  # heartbeats cause turns often enough
             self._round_ms = now_ms
-            before_ms = int(now_ms + context.clocks.earliest_ms - self._kept_ms)
+            wall_ms = now_ms + context.clocks.earliest_ms  # one fast clock must not shorten the retention
             for replica in context.replicas.values():
-                if replica.request_tracker.led_term is not None and before_ms > 0:
+                if replica.request_tracker.led_term is not None:
+                    before_ms = max(0, int(replica.time_at(now_ms, wall_ms) - self._kept_ms))
                     self._start(replica, "erased", self._proposer(replica).purge_erased(before_ms))
         if now_ms >= self.deadline_ms:
             self._advance(now_ms)
