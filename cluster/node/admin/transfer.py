@@ -15,7 +15,6 @@ import msgspec
 
 from cluster.archive.objects import Objects
 from cluster.archive.packs import decode_pack
-from cluster.shard.model.usage import ACCOUNTS
 from cluster.documents.state.blob import FILE_BYTES_MAX, UPLOAD_DIGITS
 from cluster.errors import (
     ArchiveDamaged,
@@ -33,6 +32,7 @@ from cluster.shard.apply.imports import ImportOrder
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import decode_record
 from cluster.shard.model.entries import RULES, importer_of
+from cluster.shard.model.usage import ACCOUNTS
 from cluster.shard.reads.export_pages import Exported, ExportPage
 from cluster.storage.keys import record_name
 
