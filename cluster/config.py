@@ -185,6 +185,11 @@ def number_of(name: str, text: str) -> int | None:
     return int(found[1]) * _BINARY_UNITS[found[2] or ""] if found else None
 
 
+def is_host(text: str) -> bool:
+    """Whether the string is a host name or an IP address."""
+    return text in _ADDRESS
+
+
 def is_origin(text: str) -> bool:
     """Whether the string is a web origin, such as `https://app.example`."""
     return bool(_ORIGIN.fullmatch(text))
@@ -234,7 +239,17 @@ class NodeConfig:
         "The node's unique name. Required. After a node is removed from the cluster, no other node can use its name.",
         change=NEW_NODE,
     )
-    data_dir: str = _setting(_PATH, "The directory for all of the node's data. Required. Use a disk with low fsync latency.")
+    data_dir: str = _setting(
+        _PATH, "The directory for all of the node's data. Required, except on a router. Use a disk with low fsync latency."
+    )
+    role: str = _setting(
+        Choice(("storage", "gateway")),
+        "With `storage`, the node is a member of the cluster that holds replicas and serves clients. With `gateway`, it is a "
+        "stateless router that only serves clients. A router requires `join`, and ignores `data_dir`.",
+        change=NEW_NODE,
+        default="storage",
+        kw_only=True,
+    )
     processes: str = _setting(
         _PROCESSES,
         "The number of nodes to run on this machine under a supervisor, because one node uses only one core. `auto` means "
@@ -591,6 +606,12 @@ class NodeConfig:
         default="",
         repr=False,
     )
+    router_credential: str = _setting(
+        _OPTIONAL_PATH,
+        "A file that contains the output of `moot secrets router`, with which a router attaches to a secure cluster. All "
+        "routers can share one credential.",
+        default="",
+    )
     client_names: tuple[str, ...] = _setting(
         None,
         "Additional host names and IP addresses at which clients reach this node. In a secure cluster, they are added to the "
@@ -714,7 +735,7 @@ class NodeConfig:
 
     def __post_init__(self) -> None:
         for item in dataclasses.fields(self):
-            legal = item.metadata.get("legal")
+            legal = _OPTIONAL_PATH if item.name == "data_dir" and self.is_router else item.metadata.get("legal")
             if legal is not None and getattr(self, item.name) not in legal:
                 _refuse(item.name, getattr(self, item.name), str(legal), self.origins.get(item.name, ""))
         for label, value in self.labels.items():
@@ -723,6 +744,24 @@ class NodeConfig:
             if value not in _NODE:
                 _refuse("labels", value, f"{label}: {_NODE}", self.origins.get("labels", ""))
         self._check_relations()
+        self._check_role()
+
+    @property
+    def is_router(self) -> bool:
+        """Whether this node only serves clients, without being a member of the cluster."""
+        return self.role == "gateway"
+
+    def _check_role(self) -> None:
+        foreign = _MEMBERS_ONLY if self.is_router else ("router_credential",)
+        for name in foreign:
+            if getattr(self, name) != self.__dataclass_fields__[name].default:
+                raise ConfigurationInvalid(f"{name} cannot be combined with role = {self.role!r}", field=name)
+        if self.is_router and not self.join:
+            raise ConfigurationInvalid("a router needs the address of a member: pass --join HOST:PEER_PORT", field="join")
+        if self.is_router and is_wildcard(self.advertised_host):
+            raise ConfigurationInvalid(
+                f"router {self.node_id} listens on {self.host}, which members cannot dial: set `advertise`", field="advertise"
+            )
 
     def _check_relations(self) -> None:
         if len({self.client_port, self.peer_port, self.gossip_port}) < 3:
@@ -876,6 +915,7 @@ _SHAPES = {
     "join": "list of host:peer_port",
     "labels": "host and zone, each in the format of a node name",
 }
+_MEMBERS_ONLY = ("init", "initial_nodes", "invitation", "processes", "secrets_file")
 _LISTS = ("join", "client_names", "http_origins")
 
 
@@ -906,6 +946,8 @@ def load(
             _refuse_unknown(name, value, known, "flag")
         if value is not None:
             values[name], origins[name] = value, f"flag --{name.replace('_', '-')}"
+    if values.get("role") == "gateway" and "data_dir" not in values:
+        values["data_dir"], origins["data_dir"] = "", "default"
     for name in ("node_id", "data_dir"):
         if name not in values:
             raise ConfigurationInvalid(

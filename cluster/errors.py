@@ -112,7 +112,7 @@ class Unavailable(RetryableError):
 class LeaderOutOfReach(Unavailable):
     """This gateway cannot reach the leader of the document's shard, but another gateway may; nothing was changed.
 
-    gateways: the comma-separated addresses of the gateways to try instead, in order of preference.
+    gateways: the comma-separated addresses of the gateways to try instead, in order of preference. Empty from a router.
     nodes: the node IDs of those gateways, in the same order.
     leader: the shard's leader; empty if unknown.
     """
@@ -381,6 +381,13 @@ class NoReplica(RejectedError):
     """The queried node has no replica of the shard.
 
     holders: the nodes that have a replica, according to the queried node.
+    """
+
+
+class MemberRequired(RejectedError):
+    """An admin call was sent to a router, which serves only documents.
+
+    gateways: the comma-separated client addresses of some of the cluster's members.
     """
 
 

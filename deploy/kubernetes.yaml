@@ -40,9 +40,9 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: moot
-spec: # the peer and gossip ports are open only to nodes; the client port is open to all pods
+spec: # the peer and gossip ports are open only to nodes and routers; the client port is open to all pods
   podSelector:
-    matchLabels: {app: moot}
+    matchExpressions: [{key: app, operator: In, values: [moot, moot-router]}]
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 7400}]
@@ -50,6 +50,10 @@ spec: # the peer and gossip ports are open only to nodes; the client port is ope
         - podSelector:
             matchLabels: {app: moot}
       ports: [{port: 7401}, {port: 7402}, {port: 7402, protocol: UDP}]
+    - from:
+        - podSelector:
+            matchLabels: {app: moot-router}
+      ports: [{port: 7401}]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -134,3 +138,79 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 10Gi}}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: moot-routers
+  labels: {app: moot-router}
+spec:
+  selector: {app: moot-router}
+  ports:
+    - {name: clients, port: 7400}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: moot-router
+spec:
+  replicas: 2 # routers are stateless, so an autoscaler may manage this number
+  selector:
+    matchLabels: {app: moot-router}
+  template:
+    metadata:
+      labels: {app: moot-router}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      shareProcessNamespace: true
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: moot
+          image: moot
+          env:
+            - name: MOOT_ROLE
+              value: gateway
+            - name: MOOT_NODE_ID
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: MOOT_ADVERTISE
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: MOOT_JOIN
+              value: moot-0.moot:7401,moot-1.moot:7401,moot-2.moot:7401
+            - name: MOOT_ROUTER_CREDENTIAL
+              value: /run/secrets/moot/router.secrets
+          ports:
+            - {name: clients, containerPort: 7400}
+            - {name: peers, containerPort: 7401}
+          startupProbe: # a router opens its client port once a member has responded
+            httpGet: {path: /-/live, port: clients, scheme: HTTPS}
+            periodSeconds: 2
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: {path: /-/live, port: clients, scheme: HTTPS}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /-/ready, port: clients, scheme: HTTPS}
+            periodSeconds: 5
+            timeoutSeconds: 3
+          resources:
+            requests: {cpu: 250m, memory: 256Mi}
+            limits: {memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: credential, mountPath: /run/secrets/moot, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: credential
+          secret: {secretName: moot-router, defaultMode: 0440}
+        - name: tmp
+          emptyDir: {medium: Memory, sizeLimit: 64Mi}

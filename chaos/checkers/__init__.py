@@ -29,6 +29,7 @@ What clients see:
     linearizability.py  the search for a linearization of a history
     listings.py         listings of documents
     watches.py          views and patches
+    routers.py          members serve running routers, and forget the others
     orphans.py          leaders release watches that have ended
     own_writes.py       read-your-writes for watches
     full_disks.py       writes are rejected while all disks are full, but reads are not

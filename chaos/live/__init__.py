@@ -9,6 +9,7 @@ soak.py            a soak test that repeats those scenarios with many viewers: `
 audience.py        the workload of the soak test
 full_disks.py      a test that repeatedly fills and empties the nodes' disks: `moot chaos disks`
 small_disks.py     the small tmpfs disks for that test
+routers.py         a test that repeatedly kills and replaces routers: `moot chaos routers`
 drill/             disaster recovery drills: `moot chaos drill`
 viewers.py         a subprocess that runs many viewers, each with its own session
 tally.py           the document type for the soak and disk tests

@@ -45,6 +45,7 @@ class Load(Users):
         self._clients = clients
         self._in_flight = in_flight
         self._stopping = False
+        self._connected: list[Client] = []
         self._writers: list[asyncio.Task[None]] = []
         self.acknowledged: dict[tuple[int, str], int] = {}
         self._awaited: dict[tuple[int, str], int] = {}
@@ -58,6 +59,7 @@ class Load(Users):
     async def _begin(self) -> None:
         for number in range(self._clients):
             client = await self._connect(f"writer-{number}@chaos", PATIENT, first=number)
+            self._connected.append(client)
             if number == 0:
                 await asyncio.gather(*(client.create(SPACE, key) for key in self._keys))
             for key in self._keys:
@@ -117,6 +119,21 @@ class Load(Users):
             return all(self.acknowledged[writer] >= count for writer, count in self._awaited.items())
 
         await until(probe, "every writer is answered", timeout_s)
+
+    async def watches_advance(self) -> None:
+        """Wait until each ledger's viewer has seen as many writes as have been acknowledged so far. Raises like `flows`."""
+        counts = {key: sum(self.acknowledged[number, key] for number in range(self._clients)) for key in self._keys}
+
+        async def probe() -> bool:
+            self.raise_errors()
+            return all(len(self._views.get(key, ())) > count for key, count in counts.items())
+
+        await until(probe, "every watch has resumed")
+
+    @property
+    def gateways(self) -> list[str]:
+        """The address of each client's current gateway. The first client is the viewer."""
+        return [client.address for client in self._connected]
 
     async def settle(self) -> None:
         """Stop writing and wait for all responses. Raises a writer's error, if any."""

@@ -24,6 +24,7 @@ from cluster.documents.deploy.bundle import FORMAT, from_path
 from cluster.errors import ClusterError
 from cluster.local.connections import way_of_local
 from cluster.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, exited, last_words
+from cluster.local.routers import wait_for_router
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.readiness import is_healthy
 from cluster.session.client_events import Settings
@@ -208,6 +209,15 @@ class LiveCluster:
         for other in self.running():
             await until(partial(knows, other), f"{other.node_id} knows {node.node_id}")
         return node
+
+    async def start_routers(self, count: int) -> list[LocalNode]:
+        """Ensure that this many routers are running, and wait until they serve."""
+        self.local.scale_routers(count)
+        for router in self.local.routers:
+            self.local.start(router)
+        for router in self.local.routers:
+            await wait_for_router(self.local, router, WITHIN_S)
+        return self.local.routers
 
     def place(self, node: LocalNode) -> Place:
         """Return the address and credentials for calls to this node."""

@@ -12,6 +12,7 @@ consensus.py       appending, acknowledging and committing; the order of writes,
 membership.py      configuration changes, replica moves and leadership transfers
 placement.py       replica placement
 trust.py           rotation of cluster secrets
+routers.py         attaching and forgetting routers
 splits.py          shard splits
 leases.py          lease-based reads
 sleeping.py        quiesced Raft groups
@@ -82,6 +83,7 @@ from chaos.mutants import (
     placement,
     privacy,
     restores,
+    routers,
     sends,
     settings,
     shelving,
@@ -116,6 +118,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *membership.MUTANTS,
     *placement.MUTANTS,
     *trust.MUTANTS,
+    *routers.MUTANTS,
     *splits.MUTANTS,
     *leases.MUTANTS,
     *sleeping.MUTANTS,

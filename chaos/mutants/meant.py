@@ -26,6 +26,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "membership": _RAFT,
     "placement": ("leaderships", "copies", "failure domains", "liveness"),
     "trust": ("trust", "processes"),
+    "routers": ("routers", "liveness"),
     "splits": (*_STATE, "configurations", "listings", "liveness"),
     "leases": _READS,
     "sleeping": ("elections", "quiescence", "heartbeat rates", "assertions", "liveness"),

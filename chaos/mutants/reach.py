@@ -134,6 +134,8 @@ LINKS_THAT_WAKE = Reach(
     "links that wake, no memory",
     lambda scenario: scenario.limits.cache_bytes_max == 1 and any(work.space == "echo" for work in scenario.work),
 )
+ROUTERS = Reach("routers", lambda scenario: scenario.routers > 0)
+ROUTERS_RESTARTS = Reach("routers, final restart", lambda scenario: scenario.routers > 0 and scenario.limits.restarted)
 STOLEN_NODES = Reach("stolen nodes", lambda scenario: scenario.story is not None and scenario.story.story is Story.STOLEN)
 DEPLOYMENTS = Reach(
     "nodes killed while code is deployed", lambda scenario: scenario.story is not None and scenario.story.story is Story.DEPLOY

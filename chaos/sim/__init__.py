@@ -19,6 +19,7 @@ The simulated cluster:
     clients.py              client sessions and unary calls
     cashiers.py             worker processes that answer asks, using the real worker code
     gateway.py              client streams, served by the real gateway session
+    routers.py              stateless routers, which are killed and replaced
     membership.py           joining and leaving, using the real coroutines
     gossip.py               gossip, using the real protocol core
     secrets.py              cluster secrets and node authentication

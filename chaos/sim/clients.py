@@ -15,7 +15,7 @@ from chaos.sim.gateway import SessionStream, Stream, UnaryStream
 from chaos.sim.randomness import Streams
 from chaos.sim.workload import Work
 from cluster.gateway.identity import scoped_session
-from cluster.ids import NodeId
+from cluster.ids import NodeId, name_of
 from cluster.payloads import Stateless
 from cluster.session.client import ClientSession
 from cluster.session.client_backoff import Pauses
@@ -99,7 +99,7 @@ class SessionClient:
         asks = world.scenario.authored is None and Streams(world.scenario.seed).named("arguments").random() < ASKING_SEEDS
         self._versions = iter(range(1, ASKED_MAX + 1) if asks else ())
         self._wake_ms = float("inf")
-        names = world.names
+        names = world.routers.names or world.names
         self._gateways = Gateways([names[(number + place) % len(names)] for place in range(len(names))], self._source.random)
 
     def _make_session(self) -> bytes:
@@ -178,7 +178,8 @@ class SessionClient:
         elif effects.doubt and self.stream is not None:
             self.world.after(LOOK_BESIDE_MS, "call", self._look_beside, self.stream)
         elif effects.elsewhere is not None:
-            self.go_on(effects.elsewhere.details["nodes"].split(","))
+            named = effects.elsewhere.details["nodes"]  # a router names none
+            self.go_on(named.split(",") if named else self._gateways.next_given)
         wake_ms = self.machine.wake_at_ms
         if wake_ms is not None and wake_ms < self._wake_ms:
             self._wake_ms = wake_ms
@@ -226,9 +227,9 @@ class SessionClient:
         """Follow a redirect to one of these gateways, like `cluster.client.redirects`. Gateways are named after their nodes."""
         if self.stream is None:
             return
-        here = self.stream.node.name
+        here = name_of(self.stream.node.name)
         named = self._gateways.open_to(named, here, self.world.now_ms)
-        open_to_clients = [name for name in named if self.world.accepts_clients(self.world.nodes[NodeId(name)])]
+        open_to_clients = [name for name in named if self.world.accepts_clients(self.world.gateway(NodeId(name)))]
         if open_to_clients:
             self.world.marks["clients_sent_on"] += 1
             self._gateways.prefer(open_to_clients[0])
@@ -239,9 +240,8 @@ class SessionClient:
         """Fail over to a responsive gateway, like `cluster.client.second_gateway`, unless the current one responds first."""
         if self.stream is not present or not self.machine.liveness.is_doubted:
             return
-        answering = [
-            name for name, node in self.world.nodes.items() if node is not present.node and self.world.accepts_clients(node)
-        ]
+        gateways = [*self.world.routers.current.items(), *self.world.nodes.items()]
+        answering = [name for name, node in gateways if node is not present.node and self.world.accepts_clients(node)]
         if answering:
             self.world.marks["gateways_left"] += 1
             self.move_to(answering[0])
@@ -262,7 +262,7 @@ class SessionClient:
         if self.stream is not None:
             return
         lost, self._lost = self._lost, None
-        node = lost.node if lost is not None else self.world.nodes[NodeId(self._gateways.take())]
+        node = lost.node if lost is not None else self.world.gateway(NodeId(self._gateways.take()))
         if not self.world.accepts_clients(node):
             self._redial()
             return
@@ -304,7 +304,8 @@ class Pages(ABC):
     def ask(self, after: str = "") -> None:
         """Request the page that follows the token `after`."""
         patience_ms = self._call.began_ms + self._call.patience_ms - self._world.now_ms
-        UnaryCall(self._world, self._source, self._question(after), self._answered, patience_ms=patience_ms).start()
+        question, routers = self._question(after), self._world.routers.names
+        UnaryCall(self._world, self._source, question, self._answered, patience_ms=patience_ms, gateways=routers).start()
 
     def _answered(self, reply: Reply) -> None:
         if reply.failure is not None:
@@ -417,7 +418,7 @@ class UnaryCall:
             self.done = True
             self._on_reply(Reply(0, failure=Failure("OUTCOME_UNKNOWN", "its time is up", False, "unknown")))
             return
-        node = self._world.nodes[self._gateways[self._next_node % len(self._gateways)]]
+        node = self._world.gateway(self._gateways[self._next_node % len(self._gateways)])
         self._next_node += 1
         if not self._world.accepts_clients(node):
             self._again()

@@ -20,7 +20,7 @@ from typing import Protocol
 
 from chaos.sim.faults import Link, Unruly
 from cluster.core.lanes import Lane
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 
 DIAL_MS = (5.0, 60.0)
 """The range of delays between two attempts to reconnect."""
@@ -281,7 +281,7 @@ class Network:
             return
         reaches = self.reaches(link.sender, link.receiver)
         if not sender.answers or not reaches or not receiver.host_up or link.barred:
-            if link.barred and reaches and sender.answers and receiver.answers:
+            if link.barred and reaches and sender.answers and receiver.answers and not is_router(link.receiver):
                 self.tell_barred(link.sender, link.receiver)
             self._dial_later(link)
         elif not receiver.up:
@@ -297,6 +297,10 @@ class Network:
             sender.on_connected(link.receiver)
 
     def _proven(self, link: Connection) -> bool:
+        if is_router(link.sender):  # a member accepts only attached routers, which are those that it dials
+            return self.links[link.receiver, link.sender].wanted
+        if is_router(link.receiver):
+            return True
         return self.believes(link.receiver, link.sender) and self.believes(link.sender, link.receiver)
 
     def reaches(self, sender: NodeId, receiver: NodeId) -> bool:
@@ -308,6 +312,19 @@ class Network:
         if not self.links[pair].wanted:
             self.links[pair].wanted = True
             self._dial_later(self.links[pair])
+
+    def add_router(self, router: Endpoint, members: list[NodeId], source: random.Random) -> None:
+        """Add links between a router and all members. Neither side dials until `connect` is called."""
+        self._nodes[router.name] = router
+        for member in members:
+            for pair in ((router.name, member), (member, router.name)):
+                self.links[pair] = Connection(*pair, source, source.uniform(0.05, 1.5), wanted=False)
+
+    def forget(self, node: NodeId, router: NodeId) -> None:
+        """Like `TcpPeerTransport.forget`."""
+        self.links[node, router].wanted = False
+        self._down(self.links[node, router])
+        self.break_off(self.links[router, node])
 
     def bar(self, node: NodeId, removed: NodeId) -> None:
         """Like `PeerTransport.bar`: `node` neither dials nor accepts a removed node."""
@@ -332,7 +349,7 @@ class Network:
     def process_new(self, node: NodeId) -> None:
         """A new process of `node` listens: connections to the old process break, and the new one dials."""
         for link in self.links.values():
-            if self.dials_on_request:
+            if self.dials_on_request or is_router(link.receiver):
                 link.wanted = link.wanted and link.sender != node
                 link.barred = link.barred and link.receiver != node
             if link.receiver == node and link.up:

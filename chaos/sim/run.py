@@ -178,6 +178,7 @@ def _outcome(
         finally:
             world.cashiers.end()
             world.transfers.end()
+            world.routers.end()
             world.authored.end()
     detail = detailed or bool(violation)
     return Outcome(
@@ -315,6 +316,7 @@ def _warm_up(world: World) -> None:
 
     if not world.run_until(world.now_ms + WARM_UP_MS, ready, 5.0):
         raise Violation("liveness", f"a new cluster does not settle in {WARM_UP_MS:.0f} ms")
+    world.routers.start()
     for client in world.clients:
         client.start()
     world.authored.create()

@@ -119,6 +119,8 @@ LEADER_FAULTS = 0.3
 """Share of seeds in which one leader stays faulty after everything else is healed."""
 FORGETFUL = 0.2
 """Share of seeds in which nodes delete old history."""
+ROUTED = 0.1
+"""Share of MIXED seeds in which the clients connect through routers."""
 SMALL_CROWDS = 0.3
 """Share of seeds in which even a single viewer is served through a watch group."""
 
@@ -209,6 +211,7 @@ class Scenario:
     placement: events for the placement controller.
     story: a membership scenario, in which machines join, leave or die.
     gateway_partition: whether a gateway is partitioned from a leader after all other faults are healed.
+    routers: the number of routers through which the clients connect (`chaos.sim.routers`).
     gathering: whether all clients move to one gateway after convergence.
     overload: whether clients overload a leader after convergence.
     power_cut: whether a separate single-node cluster loses power.
@@ -252,6 +255,7 @@ class Scenario:
     erasures: bool = False
     uploads: bool = False
     newest_code_ms: float | None = None
+    routers: int = 0
     work_counted: bool = False
     transfers: bool = False
     flooded: bool = False
@@ -348,6 +352,9 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
         archive=archive,
         erasures=erasures,
     )
+    source = streams.named("routers/count")
+    if source.random() < ROUTED and theme is Theme.MIXED:
+        scenario = replace(scenario, routers=source.randint(1, 3))
     source = streams.named("old history")
     if source.random() < FORGETFUL:
         scenario = replace(scenario, history_ms=source.choice((100.0, 1_000.0, 4_000.0)))

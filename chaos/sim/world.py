@@ -56,6 +56,7 @@ from chaos.checkers.orphans import Orphans
 from chaos.checkers.own_writes import OwnWrites
 from chaos.checkers.presence import Presence
 from chaos.checkers.replicas import Replicas
+from chaos.checkers.routers import Routers
 from chaos.checkers.secrets import Secrets
 from chaos.checkers.sends import Sends
 from chaos.checkers.shelving import Shelving
@@ -97,6 +98,7 @@ from chaos.sim.payments import Payments
 from chaos.sim.placement import PlacementEvents
 from chaos.sim.randomness import Streams
 from chaos.sim.rollouts import RolloutRunner
+from chaos.sim.routers import RouterTier
 from chaos.sim.scenario import Scenario, node_names
 from chaos.sim.space_settings import SpaceSettings
 from chaos.sim.splits import Splits
@@ -113,7 +115,7 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program, Settings
 from cluster.errors import CodeMissing, StorageDamaged
-from cluster.ids import NodeId, Principal, ShardId, Term
+from cluster.ids import NodeId, Principal, ShardId, Term, is_router
 from cluster.node import admin
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.messages.ready import RaftItem
@@ -259,6 +261,7 @@ class World:
         pairs = [(one, other) for one in self.names for other in self.names if one != other]
         sources = {pair: self.streams.named(f"network/{pair[0]}>{pair[1]}") for pair in pairs}
         self.network = Network(self, dict(self.nodes), sources)
+        self.routers = RouterTier(self)
         self.principals: dict[str, str] = {}
         self.clients = [SessionClient(self, number) for number in range(scenario.clients)]
         self.injector = Injector(self)
@@ -371,6 +374,8 @@ class World:
             FailureDomains(self),
             self.fleet,
             Orphans(self),
+            self.routers,
+            Routers(self),
             BusyLoops(self),
             HeartbeatRates(self),
             self.trust,
@@ -463,6 +468,8 @@ class World:
     def booted(self, node: SimulatedNode) -> None:
         self.note("boots", node.name, str(node.generation))
         self.network.process_new(node.name)
+        if is_router(node.name):
+            return
         for observer in self.observers[Observer.booted]:
             observer.booted(node)
 
@@ -482,20 +489,29 @@ class World:
             if stream.node is node and stream.open:
                 self.after(self.streams.named("clients/breaks").uniform(0.1, 30.0), "call", stream.break_off)
 
+    def gateway(self, name: NodeId) -> SimulatedNode:
+        """Look up a member or a router's latest process by name, or any process of a router by its peer ID."""
+        return self.nodes.get(name) or self.routers.current.get(name) or self.routers.processes[name]
+
     def accepts_clients(self, node: SimulatedNode) -> bool:
         """Whether a client can open a stream to this node."""
         return node.answers and node is not self.avoided and not node.files_short
 
     def stepped(self, node: SimulatedNode) -> None:
         """Check a node after its Raft cores have stepped. Called before apply, so the entries are not compacted yet."""
-        self.consensus.stepped(node)
+        if not is_router(node.name):
+            self.consensus.stepped(node)
 
     def applied(self, node: SimulatedNode) -> None:
         """Notify observers that a node has applied committed entries, before it sends the results."""
+        if is_router(node.name):
+            return
         for observer in self.observers[Observer.applied]:
             observer.applied(node)
 
     def turned(self, node: SimulatedNode) -> None:
+        if is_router(node.name):
+            return
         for observer in self.observers[Observer.turned]:
             observer.turned(node)
         if node.membership is not None:
@@ -561,7 +577,9 @@ class World:
         def answered(reply: Reply) -> None:
             self.end(call, reply)
 
-        unary = UnaryCall(self, source, operation, answered, once=work.keyless, patience_ms=call.patience_ms)
+        unary = UnaryCall(
+            self, source, operation, answered, once=work.keyless, patience_ms=call.patience_ms, gateways=self.routers.names
+        )
         unary.start()
 
     def operate(self, channel: str, kind: Kind, payload: bytes, on_reply: Callable[[Reply], None]) -> None:

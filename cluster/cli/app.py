@@ -126,7 +126,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
     "secrets": Group(
         "Operating",
         "Create, inspect and rotate the secrets of a secure cluster.",
-        {"secrets": "create status rotate"},
+        {"secrets": "create router status rotate"},
     ),
     "support": Group("Operating", "Collect diagnostics for a bug report.", {"support": "bundle"}),
     "bench": Group(
@@ -151,6 +151,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "chaos_days": "days",
             "chaos_live": "live",
             "chaos_disks": "disks",
+            "chaos_routers": "routers",
             "chaos_drill": "drill",
         },
     ),

@@ -16,6 +16,7 @@ if __name__ == "__main__":
     from cluster.cli.app import main
     from cluster.gateway import http_server  # noqa: F401
     from cluster.node.node import Node  # noqa: F401
+    from cluster.node.router.node import RouterNode  # noqa: F401
 
     gc.collect()
     gc.freeze()  # the garbage collector writes to the objects it visits, which would defeat copy-on-write

@@ -28,6 +28,7 @@ from cluster.local.connections import principal_of, way_of_local
 from cluster.local.examples import deploy_examples
 from cluster.local.local_cluster import NODES_MAX, PORT_BASE, ClusterExists, LocalCluster, LocalNode, exited
 from cluster.local.ports import preferred
+from cluster.local.routers import wait_for_router
 from cluster.overview.calls import ask_one
 from cluster.overview.readiness import wait_healthy
 from cluster.overview.status import overview_data
@@ -40,7 +41,7 @@ REFRESH_S: Final = 1.0
 CONTEXT_VALID_S: Final = 365 * 86_400
 CONTEXT_RENEW_S: Final = 30 * 86_400
 
-NodeName = Annotated[str, typer.Argument(help="Node number or ID, such as 1 or n1.", metavar="NODE")]
+NodeName = Annotated[str, typer.Argument(help="Node number or ID, such as 1 or n1, or a router such as r1.", metavar="NODE")]
 Within = Annotated[float, typer.Option("--timeout", help="Time to wait for the cluster to become healthy, in seconds.", min=1)]
 
 
@@ -56,6 +57,10 @@ def up(
     shards: Annotated[
         int | None,
         typer.Option("--shards", help="Number of shards in a new cluster. Default: one per node.", min=1, max=SHARDS_MAX),
+    ] = None,
+    routers: Annotated[
+        int | None,
+        typer.Option("--routers", help="Number of stateless routers. Default: unchanged, initially 0.", min=0, max=NODES_MAX),
     ] = None,
     secure: Annotated[
         bool, typer.Option("--secure", help="Create a secure cluster, with TLS and authentication as in production.")
@@ -78,7 +83,7 @@ def up(
     --reload`.
 
     With --secure, all commands work unchanged, because they read the secrets from the cluster's directory. Applications use the
-    context file in that directory.
+    context file in that directory. With --routers, that file lists the routers instead of the nodes.
 
     Exit codes: 0 the cluster became healthy. 1 it did not become healthy in time. 2 the existing cluster has a different number
     of nodes, or is not secure. 3 another program uses one of the cluster's ports; nothing was started.
@@ -88,10 +93,12 @@ def up(
     require_supported_python()
     with preferred(PORT_BASE) as near:
         local = _made(folder, nodes, shards, secure, near)
-        local.check_ports(*local.nodes)
+        if routers is not None:
+            local.scale_routers(routers)
+        local.check_ports(*local.servers)
         flags = ("--traces", traces, "--traces-permille", "1000") if traces else ()
-        started = [node.node_id for node in local.nodes if local.start(node, flags)]
-        for node in local.nodes:
+        started = [node.node_id for node in local.servers if local.start(node, flags)]
+        for node in local.servers:
             local.resume(node)
         note(f"starting {', '.join(started)} ..." if started else "all nodes are already running")
         if detach:
@@ -151,6 +158,8 @@ def _made(folder: Path, nodes: int | None, shards: int | None, secure: bool, nea
 async def _ready(local: LocalCluster, timeout_s: float) -> list[str]:
     way = way_of_local(local)
     await wait_healthy(way.places, timeout_s, dead=lambda: exited(local))
+    for router in local.routers:
+        await wait_for_router(local, router, timeout_s)
     async with reached(way) as client:
         await _write_context(local, client)
         return await deploy_examples(client)
@@ -163,19 +172,20 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
     from cluster.local.node_secrets import FolderSecrets
 
     who = principal_of("")
+    addresses = tuple([router.address for router in local.routers] or local.addresses)
     if not local.secure:
-        Context(tuple(local.addresses), principal=who).save(local.context_path)
+        Context(addresses, principal=who).save(local.context_path)
         return
     try:
         written = Context.load(local.context_path)
         lasts = claims_of(written.token).exp > time.time() + CONTEXT_RENEW_S
-        if lasts and set(written.addresses) == set(local.addresses) and written.ca == FolderSecrets(local).authority:
+        if lasts and set(written.addresses) == set(addresses) and written.ca == FolderSecrets(local).authority:
             return
     except ContextInvalid:
         pass
     await client.admin("AddAuthority", name=Principal.parse(who).authority, reason="moot up --secure")
     made: Any = await client.admin("CreateToken", principal=who, duration_ms=CONTEXT_VALID_S * 1000)
-    Context(tuple(local.addresses), made.authority, made.token).save(local.context_path)
+    Context(addresses, made.authority, made.token).save(local.context_path)
 
 
 def _pages(local: LocalCluster, node: LocalNode) -> str:
@@ -199,12 +209,16 @@ def _described(local: LocalCluster) -> dict[str, Any]:
             }
             for node in local.nodes
         ],
+        "routers": [
+            {"name": each.node_id, "address": each.address, "pid": each.pid, "log": str(local.log_path(each))}
+            for each in local.routers
+        ],
     }
 
 
 def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
     shown = table("node", "gateway", *(("http",) if local.secure else ()), "pid", "log")
-    for node in local.nodes:
+    for node in local.servers:
         http = (node.url or "off",) if local.secure else ()  # in a plain cluster, the gateway port also serves HTTP
         shown.add(node.node_id, node.address, *http, node.pid, _short(local.log_path(node)))
     out.print(shown)
@@ -269,7 +283,7 @@ def down(folder: Folder = DEFAULT_FOLDER) -> Exit:
     """
     local = LocalCluster.open(folder)
     stop_supervisor(local)
-    running = [node.node_id for node in local.nodes if local.process(node)]
+    running = [node.node_id for node in local.servers if local.process(node)]
     polite = local.stop_all()
     if_json({"stopped": running, "killed": not polite})
     if not running:
@@ -289,7 +303,7 @@ def kill(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _told(local, node, "killed", local.kill(node), f"moot restart {node.number} brings it back")
+    return _told(local, node, "killed", local.kill(node), f"moot restart {_argument(node)} brings it back")
 
 
 @command
@@ -304,7 +318,12 @@ def pause(name: NodeName, folder: Folder = DEFAULT_FOLDER) -> Exit:
     """
     local = LocalCluster.open(folder)
     node = local.find(name)
-    return _told(local, node, "paused", local.pause(node), f"moot restart {node.number} resumes it")
+    return _told(local, node, "paused", local.pause(node), f"moot restart {_argument(node)} resumes it")
+
+
+def _argument(node: LocalNode) -> str:
+    """Return the shortest argument that selects a node."""
+    return node.node_id if node.is_router else str(node.number)
 
 
 def _told(local: LocalCluster, node: LocalNode, what: str, done: bool, hint: str) -> Exit:
@@ -338,7 +357,7 @@ def restart(name: NodeName, folder: Folder = DEFAULT_FOLDER, timeout: Within = H
         local.stop(node)
         local.start(node)
     try:
-        run(_back(local, node, timeout))
+        run((wait_for_router if node.is_router else _back)(local, node, timeout))
     finally:
         resume_supervisor(local)
     took_ms = (time.monotonic() - began) * 1000

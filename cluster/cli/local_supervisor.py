@@ -49,7 +49,7 @@ def restart_stuck(local: LocalCluster) -> list[LocalNode]:
     """Restart the nodes that were stuck, and return them. Raises NoCluster."""
     local.refresh()
     restarted = []
-    for node in list(local.nodes):
+    for node in local.servers:
         with contextlib.suppress(AddressTaken):  # the status will show that the node is down
             if was_stuck(local, node) and local.start(node):
                 restarted.append(node)

@@ -61,6 +61,9 @@ def start(
     A node uses one core. With --processes N or auto, this command supervises several nodes that share the client port, and
     restarts those that crash. If none can continue, it exits with the code of the last one.
 
+    With --role gateway and --join, the node is a stateless router: it only serves clients, and needs no data directory. A
+    secure cluster requires --router-credential.
+
     Flags take precedence over MOOT_* environment variables, which take precedence over the file. Logs go to stderr. On
     shutdown, the node spends up to 2 s transferring its leaderships.
 

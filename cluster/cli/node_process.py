@@ -104,8 +104,10 @@ def _with_invitation(configuration: NodeConfig) -> NodeConfig:
 
 async def _serve(configuration: NodeConfig, tied: bool, supervised: bool) -> None:
     from cluster.node.node import Node
+    from cluster.node.router.node import RouterNode
 
-    node = Node(configuration, owns_process=True)
+    kind: type[Node | RouterNode] = RouterNode if configuration.is_router else Node
+    node = kind(configuration, owns_process=True)
     told = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -122,7 +124,7 @@ async def _serve(configuration: NodeConfig, tied: bool, supervised: bool) -> Non
     try:
         await started
     except (StorageFull, OSError) as error:
-        if not _is_full(error):
+        if not _is_full(error) or configuration.is_router:
             raise
         _log.error(
             "the disk is full; the node will restart when space is available: %(why)s",

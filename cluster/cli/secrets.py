@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -14,11 +15,13 @@ from cluster.cli.output import changing, command, if_json, say, without_json
 from cluster.cli.reach import Cluster, ask_first, run
 from cluster.cli.target_options import chosen
 from cluster.command_errors import Exit, WrongUsage
-from cluster.config import load
+from cluster.config import is_host, load
+from cluster.local.node_secrets import NodeSecrets
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.overview.rows import row_of
 from cluster.overview.words import moment
 from cluster.security.certificates import certificate_fingerprint, key_fingerprint
+from cluster.security.router_credential import RouterCredential
 from cluster.security.secrets import NODE_KEY_FILE, Secrets, SecretsFolder
 
 NEW_FILES: Final = "all clients need new files: moot token create --context"
@@ -38,6 +41,39 @@ def create() -> None:
     Example: (umask 077; moot secrets create > moot.secrets)
     """
     typer.echo(Secrets.create().encode(), nl=False)
+
+
+@without_json
+def router(
+    secrets: Annotated[
+        Path,
+        typer.Argument(help="The cluster's current secrets: a file, or the data directory of a node.", metavar="SECRETS"),
+    ],
+    names: Annotated[
+        list[str],
+        typer.Option("--name", help="Host name or IP address at which clients reach routers. Can be repeated.", metavar="HOST"),
+    ],
+) -> None:
+    """Generate and print a reusable credential for the routers of a secure cluster.
+
+    Save the output in a file that only the routers can read, and set `router_credential` to it. Its holder can act as any user
+    of any document, but cannot make admin calls or join as a member. `moot secrets rotate` revokes all router credentials:
+    after 30 days, or immediately with --stolen.
+
+    Exit codes: 0 success. 2 invalid secrets or name.
+
+    Example: moot secrets router /var/lib/moot/n1 --name moot.example.com
+    """
+    for name in names:
+        if not is_host(name):
+            raise WrongUsage(f"{name!r} is not a host name or an IP address", next_step="omit any scheme and port")
+    try:
+        found = NodeSecrets(secrets).secrets if secrets.is_dir() else Secrets.decode(secrets.read_bytes(), str(secrets))
+    except OSError as error:
+        raise WrongUsage(f"cannot read {secrets}: {error.strerror}") from None
+    if found is None:
+        raise WrongUsage(f"{secrets} belongs to a plain cluster, whose routers need no credential")
+    typer.echo(RouterCredential.issue(found, names, time.time()).encode(), nl=False)
 
 
 @command
@@ -96,7 +132,8 @@ def rotate(
 
     The nodes distribute the new secrets among themselves, and an offline node receives them when it rejoins. Existing client
     context files and tokens remain valid for 30 days. Unused invitations are revoked. New nodes need the new secrets: invite
-    them, or copy a node's `secrets/cluster.json` to their `secrets_file`.
+    them, or copy a node's `secrets/cluster.json` to their `secrets_file`. Restart routers with a new credential before you
+    distribute new context files.
 
     If a secrets file was stolen, add --stolen. If a whole node or its disk was stolen, use `moot node distrust`.
 

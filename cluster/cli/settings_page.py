@@ -17,6 +17,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "Name, data and addresses": (
         "node_id",
         "data_dir",
+        "role",
         "processes",
         "host",
         "client_host",
@@ -36,6 +37,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
     "Security": (
         "secrets_file",
         "invitation",
+        "router_credential",
         "client_names",
         "client_certificate",
         "client_key",

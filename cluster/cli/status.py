@@ -110,6 +110,7 @@ def nodes(
     """List the nodes with their state, address, leader and replica counts, versions and labels.
 
     If the nodes run different releases or Python minor versions, a line below the table counts the nodes on each.
+    A second table lists the routers, if there are any.
 
     Each node decides for itself which nodes are alive. With --why NODE, every reachable node reports whether it considers NODE
     alive. It also reports the evidence: which nodes failed to reach NODE, which node passed that suspicion on, and whether NODE
@@ -133,12 +134,18 @@ def nodes(
     data = run(overview_data(way.places, way.local))
     if not data["reachable"]:
         raise not_shown(data)
-    if_json({"nodes": data["nodes"]})
+    if_json({"nodes": data["nodes"], "routers": data["routers"]})
     out.print(_nodes_table(data["nodes"]))
     if mixed := mixture(row["version"] for row in data["nodes"]):
         say(mixed)
     if mixed := python_mixture(row["python_version"] for row in data["nodes"]):
         say(mixed)
+    if data["routers"]:
+        routers = table("router", "gateway", "release")
+        for row in data["routers"]:
+            routers.add(styled(row["name"], "bold"), row["gateway_address"], row["version"])
+        say("")
+        out.print(routers)
     return Exit.DONE
 
 

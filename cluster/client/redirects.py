@@ -33,7 +33,10 @@ class Redirects:
     def consider(self, refusal: Failure, here: str) -> None:
         """Move to one of the gateways that a failed operation suggests for reaching the leader."""
         named = refusal.details.get("gateways", "")
-        self.go_on(named.split(",") if named else (), here, refusal.message)
+        if named:
+            self.go_on(named.split(","), here, refusal.message)
+        elif self._gateways.open_to([here], "", _now_ms()) and (self._task is None or self._task.done()):
+            self._task = asyncio.ensure_future(self._move([], here))  # a router names no alternative
 
     def go_on(self, named: Iterable[str], here: str, why: str) -> None:
         """Start moving to one of the `named` gateways, skipping those that the client has recently left.

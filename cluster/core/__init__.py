@@ -23,6 +23,7 @@
 | `liveness.py` | node-level heartbeats, which replace per-group heartbeats |
 | `pacing.py` | slows the heartbeats between nodes that do not depend on each other |
 | `heartbeats.py` | receives heartbeats and verifies the identity of peers |
+| `routers.py` | the routers that are attached to this node, and what they may send |
 | `clocks.py` | detects clock skew between nodes |
 | `cluster_time.py` | a cluster-wide monotonic time for sessions and invitations |
 | `node_metadata.py` | a node's persistent metadata about itself, its replicas and its peers |

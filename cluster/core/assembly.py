@@ -21,7 +21,7 @@ from cluster.core.node_metadata import Held, HeldShards
 from cluster.core.snapshot.transfers import TransferConfig, Transfers
 from cluster.documents.runtime import Loader
 from cluster.errors import LogLost, OperatorError, StorageDamaged
-from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, is_router
 from cluster.raft.config import RaftConfig
 from cluster.router import Router
 from cluster.shard.apply.applier import ApplierDependencies, HandlerFailure
@@ -144,7 +144,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
 
     system_program = SystemProgram(around.loader, bundles, is_recovering)
     programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named())
-    uploads, usage = Uploads(files), Usage()
+    uploads, usage = Uploads(files), Usage(leasing=not is_router(around.node))
     shares, traces = FairShareAccounting(around.clock), Traces(around.node, around.clock)
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations, around.core.history_ms)
     uploaded_files = partial(UploadedFiles, files, uploads, usage, metadata.settings)

@@ -28,7 +28,7 @@ class CoreContext:
     node: this node's name.
     replicas: the local replicas.
     peers: the other nodes of the cluster.
-    connected: the nodes to which frames can be sent.
+    connected: the nodes to which frames can be sent. Routers are tracked separately (`cluster.core.routers`).
     barred: fenced nodes, which were declared permanently lost. Their frames are dropped (see
     `cluster.core.replicas.quorum_recovery`).
     turn: collects the writes, messages and responses of the current turn.

@@ -34,10 +34,11 @@ from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.second_copies import SecondCopies
+from cluster.core.routers import ROUTER_ITEMS, check_routed
 from cluster.core.snapshot.transfers import NUMBER_MAX, Transfers
 from cluster.documents.state.blob import BLOB_BYTES_MAX, FILE_BYTES_MAX, is_blob_hash
 from cluster.errors import BudgetExceeded, ClusterError, InvalidRequest, RejectedError, StaleRoute
-from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, NodeId, ShardId, check_key, check_space
+from cluster.ids import SHARD_ID_MAX, SYSTEM_SHARD, NodeId, ShardId, check_key, check_space, is_router
 from cluster.raft.configuration import without_configurations
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, SnapshotOffer
 from cluster.router import Router
@@ -144,6 +145,7 @@ class Inbox:
     """The dispatcher for frames that peers send on the Raft and bulk connections.
 
     identified: the peers whose identity has been verified.
+    routers: the routers to which frames can be sent.
     fail_peer: resets a connection to a peer after an unexpected exception.
     """
 
@@ -154,6 +156,7 @@ class Inbox:
         file_index: Files,
         *,
         identified: Set[NodeId],
+        routers: Set[NodeId],
         routes: Routes,
         streams: Streams,
         control: ControlCalls,
@@ -231,6 +234,7 @@ class Inbox:
         self._traces = traces
         self._file_index = file_index
         self._identified = identified
+        self._routers = routers
         self._routes = routes
         self._streams = streams
         self._control = control
@@ -245,11 +249,15 @@ class Inbox:
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> int:
         """Handle a RAFT or BULK frame. Returns the number of invalid items in it."""
         garbage, schedule, turn = 0, self._context.schedule, self._context.turn
+        routed = is_router(node)
         for item in frames.unpack_raft(frame) if lane is Lane.RAFT else frames.unpack_bulk(frame):
+            if routed and type(item) not in ROUTER_ITEMS:
+                garbage += 1
+                continue
             handle, scope, identified, check = self.rows[type(item)]
             if type(item) not in _USUAL:
                 schedule.parts_called = True
-            if identified and node not in self._identified:
+            if identified and node not in self._identified and not routed:
                 continue
             at_risk = PEER
             try:
@@ -360,18 +368,22 @@ class Inbox:
         stream = (node, item.stream)
         silent = node in self._context.liveness.silent
         self._context.pacer.wanted.add(node)  # it may fail with open watches before its next heartbeat ends the pause
+        routed = is_router(node)
+        connected = node in (self._routers if routed else self._context.connected)
         sound = []
         for operation in item.operations:
             try:
                 check_forwarded(operation, item.shard, self._context.router)
+                if routed:
+                    check_routed(operation)
                 if silent and operation.kind == Kind.WATCH:
                     raise silent_gateway()  # the node is already marked silent, so nothing would ever close this watch
             except ClusterError as error:
                 self._context.turn.reply(stream, Reply(operation.id, 0, 0, b"", failure_of(error)))
             else:
-                if not operation.stays or node in self._context.connected:
+                if not operation.stays or connected:
                     sound.append(operation)  # the gateway reopens dropped watches after it reconnects
-        if sound and sound[0].kind == Kind.CONTROL:
+        if sound and (routed or sound[0].kind == Kind.CONTROL):
             sound = self._control.arrived(stream, sound)
         if item.traces:
             self._traces.arrived(stream, item.traces)

@@ -563,6 +563,12 @@ class NodeLiveness:
         peer.listed = {}
         self._news.nodes.add(node)
 
+    def forget(self, router: NodeId) -> None:
+        """Drop all state of a router. It leads nothing, so no promise was made to it."""
+        self._peers.pop(router, None)
+        self.silent.discard(router)
+        self.deaf.discard(router)
+
     def find_deaf(self, now_ms: float, timeout_ms: float) -> list[NodeId]:
         """Return the peers that have not replied for `timeout_ms`, reporting each once. Call `find_silent` next."""
         deaf = []

@@ -78,10 +78,11 @@ from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.splits import SplitExecutor
 from cluster.core.replicas.survivors import Survivors
 from cluster.core.replicas.unquiesce import Unquiescer
+from cluster.core.routers import Routers
 from cluster.core.schedule import Schedule
 from cluster.core.snapshot.transfers import Transfers
 from cluster.errors import RejectedError
-from cluster.ids import NodeId, ShardId, Term
+from cluster.ids import NodeId, ShardId, Term, is_router
 from cluster.placement.surveys import Continuation
 from cluster.raft.effects import Loss
 from cluster.raft.events import Persisted
@@ -271,6 +272,7 @@ class NodeCore:
 
         # Peers.
         self._heartbeats = Heartbeats(context, self._outbox, self._peer_failures, self.metadata_sync, stores, config, now_ms)
+        self.routers = Routers(context, self._outbox, config)
         self._files = FilesTask(context, files, uploads, self._held.has_unsettled, config.snapshot_bytes_per_second, now_ms)
         self.changes.has_files = self._files.catch_up.has_all
         self._inbox = Inbox(
@@ -278,6 +280,7 @@ class NodeCore:
             traces,
             files,
             identified=self._heartbeats.identified,
+            routers=self.routers.connected,
             routes=self.routes,
             streams=self.streams,
             control=self.control,
@@ -350,6 +353,9 @@ class NodeCore:
     def on_frame(self, node: NodeId, lane: Lane, frame: bytes, now_ms: float) -> None:
         """Handle a frame from a peer. An invalid frame is counted and dropped."""
         self._now_ms = now_ms
+        if is_router(node):
+            self._on_router_frame(node, lane, frame, now_ms)
+            return
         if node in self.barred:
             if lane is Lane.LIVENESS:
                 self._outbox.say(node, Fenced(b""))
@@ -366,11 +372,36 @@ class NodeCore:
             total = self.unreadable[node].total if node in self.unreadable else 0
             self.unreadable[node] = UnreadableFrames(total + 1, now_ms, error.message)
 
+    def _on_router_frame(self, router: NodeId, lane: Lane, frame: bytes, now_ms: float) -> None:
+        if router not in self.routers.attached:
+            return
+        try:
+            if lane is Lane.LIVENESS:
+                self.routers.on_frame(router, frame, now_ms)
+            else:
+                self.garbage_frames += self._inbox.on_frame(router, lane, frame, now_ms)
+        except RejectedError:
+            self.garbage_frames += 1  # not listed in `unreadable`, which counts against the cluster's health
+        if self.liveness.has_news:
+            self._schedule.parts_called = True
+
+    def forget_router(self, router: NodeId) -> None:
+        """Close the streams of an attached router, and drop all of its state."""
+        self._schedule.parts_called = True
+        self._schedule.close_node(self.replicas, router)
+        self.routers.forget(router)
+
+    def _is_forgotten(self, node: NodeId) -> bool:
+        """Whether a peer is a router that is not attached. A late event must not recreate its state."""
+        return is_router(node) and node not in self.routers.attached
+
     def on_frame_lost(self, node: NodeId, lane: Lane, now_ms: float) -> None:
         """Handle a frame that the transport dropped because the send queue of a working connection was full.
 
         Nothing may wait for that frame, so both sides abandon everything in flight on the connection.
         """
+        if self._is_forgotten(node):
+            return
         self._schedule.parts_called = True
         self._now_ms = now_ms
         if lane is Lane.LIVENESS:
@@ -393,8 +424,16 @@ class NodeCore:
 
     def on_connected(self, node: NodeId, now_ms: float) -> None:
         """Handle a new connection, over which frames can now be sent to `node`."""
+        if self._is_forgotten(node):
+            return
         self._schedule.parts_called = True
         self._now_ms = now_ms
+        if is_router(node):
+            self.routers.connected.add(node)
+            self.liveness.connected(node, now_ms)
+            self._turn.send_now(node, ResetItem())
+            self._heartbeats.due_ms = min(self._heartbeats.due_ms, now_ms)
+            return
         self.connected.add(node)
         self.liveness.connected(node, now_ms)
         self.files.node_connected()
@@ -407,6 +446,10 @@ class NodeCore:
         """Handle a broken connection. `refused` means that reconnecting was refused, so the peer's process has exited."""
         self._schedule.parts_called = True
         self._now_ms = now_ms
+        if is_router(node):
+            if node in self.routers.attached:  # a router that is still running attaches again
+                self.forget_router(node)
+            return
         self.connected.discard(node)
         self._outbox.resets.add(node)  # its watches are closed here, and its connection for responses may still work
         self._heartbeats.identified.discard(node)
@@ -724,7 +767,9 @@ class NodeCore:
         if disk_hangs != self._disk_hangs:
             self._disk_hangs = disk_hangs
             self._look_at_all(now_ms)
-        for node in sorted(self._outbox.resets & self.connected):
+        for router in self.routers.expired(now_ms):
+            self.forget_router(router)
+        for node in sorted(self._outbox.resets & (self.connected | self.routers.connected)):
             self._turn.raft_now.setdefault(node, [])
         self.recovery.reopen(now_ms)
         self._lost_logs.mend()
@@ -737,7 +782,8 @@ class NodeCore:
         pacer = self.pacer if self.pacer.enabled else None
         if pacer is not None:
             pacer.wanted.update(self.streams.take_used_nodes())
-        self._outbox.beat(self.liveness.begin_round(peers, now_ms, urgent=urgent, pacer=pacer))
+            pacer.wanted.update(self.routers.connected)  # during a pause, a router would expire and miss new metadata
+        self._outbox.beat(self.liveness.begin_round(peers + sorted(self.routers.connected), now_ms, urgent=urgent, pacer=pacer))
         self.pacer.wanted.clear()
         self.liveness.update_silence_due(self._config.election_timeout_ms)
         ahead_ms = self.cluster_time.to_store()

@@ -124,6 +124,11 @@ class Outbox:
         for items in [items for lane in lanes for items in lane.values()]:
             items[:] = [item for item in items if not _is_vouched_by(item, shard)]
 
+    def forget_peer(self, node: NodeId) -> None:
+        """Drop the messages that are waiting for a peer to reconnect."""
+        self.resets.discard(node)
+        self._acknowledgements.pop(node, None)
+
     def emit(self, now_ms: float) -> Ready:
         """Return all collected output as a `Ready`."""
         if self._turn.empty:

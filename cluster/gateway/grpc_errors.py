@@ -96,6 +96,7 @@ CODES: Final[dict[type[ClusterError], StatusCode]] = {
     errors.PositionMoved: StatusCode.ABORTED,
     errors.HistoryTrimmed: StatusCode.OUT_OF_RANGE,
     errors.NoReplica: StatusCode.FAILED_PRECONDITION,
+    errors.MemberRequired: StatusCode.FAILED_PRECONDITION,
     errors.InvalidMove: StatusCode.FAILED_PRECONDITION,
     errors.InvalidSplit: StatusCode.FAILED_PRECONDITION,
     errors.NodeDown: StatusCode.FAILED_PRECONDITION,

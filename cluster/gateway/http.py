@@ -71,7 +71,7 @@ from cluster.gateway.http_watch import PATH as WATCH_PATH
 from cluster.gateway.identity import PLAIN_TOKEN, PRINCIPAL_METADATA, key_of_call, principals_of, whole_name
 from cluster.gateway.limits import IDEMPOTENCY_KEY_BYTES_MAX
 from cluster.gateway.stream_token import StreamToken
-from cluster.gateway.token_identity import MISSING, NOBODY, SCHEME, TOKEN_METADATA, TokenIdentity
+from cluster.gateway.token_identity import MISSING, SCHEME, TOKEN_METADATA, TokenIdentity
 from cluster.gateway.websocket_sessions import PATH as SESSION_PATH
 from cluster.http2.asgi import send_whole
 from cluster.http2.protocol import peer_name
@@ -79,6 +79,7 @@ from cluster.http2.unfinished import Unfinished
 from cluster.ids import DocumentId, check_key, check_space
 from cluster.session.failures import failure_of
 from cluster.session.operations import Consistency, Failure, Kind, Operation, Reply
+from cluster.shard.model.entries import NOBODY
 
 AS: Final = "as"
 """The query parameter that names the principal, for links, which cannot set a header."""

@@ -16,6 +16,7 @@ from cluster.access import ANYONE, NODE_AUTHORITY, REVOKED_AHEAD_S, Access
 from cluster.errors import PermissionDenied, Unauthenticated
 from cluster.gateway import audit
 from cluster.gateway.identity import PRINCIPAL_METADATA, Caller, client_principal, host_of
+from cluster.shard.model.entries import NOBODY
 
 if TYPE_CHECKING:
     from cluster.gateway.stream_token import StreamToken
@@ -25,8 +26,6 @@ TOKEN_METADATA: Final = "authorization"
 SCHEME: Final = "bearer"
 MISSING: Final = "missing"
 """The `cause` of an authentication error when the caller presented no credentials."""
-NOBODY: Final = "nobody@moot"
-"""The principal for reading public files. No document admits it, and those reads do not run a document."""
 PAGE_TOKEN_S: Final = 3_600
 """The maximum lifetime of a token that a node issues to a page."""
 VISIT_S: Final = 30 * 86_400

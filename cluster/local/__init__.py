@@ -5,5 +5,6 @@ launcher.py       forks those processes from one that has already imported their
 ports.py          finds free ports, and the process that holds a port
 connections.py    the addresses and credentials for connecting to local nodes
 node_secrets.py   signs tokens with the secrets of a local node
+routers.py        waits until a local router serves
 examples.py       locates and deploys the example document types
 """

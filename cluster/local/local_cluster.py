@@ -7,6 +7,7 @@
     FOLDER/node-1/moot.toml   the node's configuration
     FOLDER/node-1/node.log    its log
     FOLDER/node-1/data/       its data directory
+    FOLDER/router-1/          a router's configuration, log and credential
 
 Ports are chosen once and kept. This module makes no RPCs; `cluster.overview.readiness` checks whether the nodes are serving.
 
@@ -47,8 +48,9 @@ REGISTRY_FORMAT: Final = 1
 DATA: Final = "data"
 SECRETS_FILE: Final = "../moot.secrets"
 """Relative to the node's working directory, so that the cluster's directory can be renamed, moved or copied."""
+ROUTER_CREDENTIAL: Final = "router.credential"
 SUPERVISOR_FILE: Final = "supervisor"
-NAMES: Final = ("cluster.json", "moot.secrets", "context.toml", "node-*", "lock", SUPERVISOR_FILE, "*.draft")
+NAMES: Final = ("cluster.json", "moot.secrets", "context.toml", "node-*", "router-*", "lock", SUPERVISOR_FILE, "*.draft")
 """The names of all entries in the cluster's directory."""
 PORTS_PER_NODE: Final = 3
 PORT_BASE: Final = 7400
@@ -102,6 +104,11 @@ class LocalNode:
     joined: bool = False
 
     @property
+    def is_router(self) -> bool:
+        """Whether this is a router. Routers are numbered separately, and named r1, r2 and so on."""
+        return self.node_id == f"r{self.number}"
+
+    @property
     def address(self) -> str:
         """The address of the node's gateway."""
         return f"{HOST}:{self.client_port}"
@@ -132,6 +139,7 @@ class _Registry:
     nodes: list[LocalNode] = field(default_factory=list)
     highest: int = 0
     """The highest node number ever assigned. The names of removed nodes are never reused."""
+    routers: list[LocalNode] = field(default_factory=list)
 
 
 class LocalCluster:
@@ -205,6 +213,7 @@ class LocalCluster:
             raw = json.loads((folder / "cluster.json").read_text())
             registry = _Registry(raw["format"], raw["shards"], raw["settings"], [LocalNode(**each) for each in raw["nodes"]])
             registry.highest = raw.get("highest", 0)
+            registry.routers = [LocalNode(**each) for each in raw.get("routers", ())]
             if "secrets_file" in registry.settings:
                 registry.settings["secrets_file"] = SECRETS_FILE  # earlier releases stored an absolute path
         except FileNotFoundError:
@@ -256,6 +265,16 @@ class LocalCluster:
         return self._registry.nodes
 
     @property
+    def routers(self) -> list[LocalNode]:
+        """All routers, running or not."""
+        return self._registry.routers
+
+    @property
+    def servers(self) -> list[LocalNode]:
+        """All nodes, followed by all routers."""
+        return [*self.nodes, *self.routers]
+
+    @property
     def cluster_id(self) -> str:
         """The cluster ID, or "" until a node has bootstrapped the cluster."""
         from cluster.node.membership.cluster_file import load_cluster_file
@@ -270,16 +289,16 @@ class LocalCluster:
         return [node.address for node in sorted(self.nodes, key=lambda node: order[self.state(node)])]
 
     def find(self, name: str) -> LocalNode:
-        """Look up a node by number or ID. Raises InvalidRequest."""
-        for node in self.nodes:
-            if name in (str(node.number), node.node_id):
+        """Look up a node by number or ID, or a router by ID. Raises InvalidRequest."""
+        for node in self.servers:
+            if name == node.node_id or (name == str(node.number) and not node.is_router):
                 return node
-        known = ", ".join(node.node_id for node in self.nodes)
+        known = ", ".join(node.node_id for node in self.servers)
         raise InvalidRequest(f"there is no node {name!r} in {self.folder}; there are {known}")
 
     def directory(self, node: LocalNode) -> Path:
         """The node's working directory."""
-        return self.folder / f"node-{node.number}"
+        return self.folder / f"{'router' if node.is_router else 'node'}-{node.number}"
 
     def log_path(self, node: LocalNode) -> Path:
         """The node's log file, which all runs append to."""
@@ -316,6 +335,40 @@ class LocalCluster:
         self.directory(node).mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(self._config_path(node), config.to_toml().encode())
 
+    def _configure_router(self, router: LocalNode) -> None:
+        """Write a router's moot.toml and credential. This precedes each start, because nodes and secrets can change."""
+        shared = {name: value for name, value in self._registry.settings.items() if name != "secrets_file"}
+        config = NodeConfig(
+            node_id=router.node_id,
+            data_dir="",
+            role="gateway",
+            join=tuple(f"{HOST}:{each.peer_port}" for each in self.nodes),
+            client_port=router.client_port,
+            peer_port=router.peer_port,
+            gossip_port=router.gossip_port,
+            router_credential=ROUTER_CREDENTIAL if self.secure else "",
+            **shared,  # type: ignore[arg-type]
+        )
+        self.directory(router).mkdir(mode=0o700, exist_ok=True)
+        replace_file(self._config_path(router), config.to_toml().encode())
+        if self.secure:
+            from cluster.security.router_credential import RouterCredential
+            from cluster.security.secrets import Secrets
+
+            secrets = Secrets.decode(self.secrets_path.read_bytes(), str(self.secrets_path))
+            credential = RouterCredential.issue(secrets, (HOST, "localhost"), time.time())
+            replace_file(self.directory(router) / ROUTER_CREDENTIAL, credential.encode().encode())
+
+    def scale_routers(self, count: int) -> None:
+        """Set the number of routers. Surplus ones are stopped, and new ones are not started."""
+        with self._locked():
+            self._stop(self.routers[count:])
+            del self.routers[count:]
+            for number in range(len(self.routers) + 1, count + 1):
+                client, peer, gossip = choose_ports(1, PORTS_PER_NODE, kept=self._ports)[0]
+                self.routers.append(LocalNode(number, f"r{number}", client, peer, gossip))
+            self._save()
+
     def _config_path(self, node: LocalNode) -> Path:
         return self.directory(node) / "moot.toml"
 
@@ -330,7 +383,7 @@ class LocalCluster:
     @property
     def _ports(self) -> list[int]:
         """The ports of all nodes, including stopped ones."""
-        return [port for node in self.nodes for port, _ in node.ports]
+        return [port for node in self.servers for port, _ in node.ports]
 
     def add(self) -> LocalNode:
         """Add a node. It joins the cluster when it is started. Raises InvalidRequest if there are too many."""
@@ -470,7 +523,10 @@ class LocalCluster:
             if self.process(node) is not None:
                 return False
             self.check_ports(node)
-            self._mend_paths(node)
+            if node.is_router:
+                self._configure_router(node)
+            else:
+                self._mend_paths(node)
             arguments = ["node", "start", "--config", str(self._config_path(node)), *flags]
             if self._tied:
                 arguments.append("--until-stdin-closes")
@@ -501,7 +557,7 @@ class LocalCluster:
 
     def kill_all(self) -> int:
         """Kill all nodes simultaneously. Returns the number of processes killed."""
-        found = [(node, process) for node in self.nodes if (process := self.process(node)) is not None]
+        found = [(node, process) for node in self.servers if (process := self.process(node)) is not None]
         for _, process in found:
             self._signal(process, signal.SIGKILL)
         for node, process in found:
@@ -533,7 +589,7 @@ class LocalCluster:
 
     def stop_all(self) -> bool:
         """Stop all nodes concurrently. Returns whether all stopped gracefully."""
-        return self._stop(self.nodes)
+        return self._stop(self.servers)
 
     def _stop(self, nodes: list[LocalNode]) -> bool:
         found = [(node, process) for node in nodes if (process := self.process(node)) is not None]
@@ -590,6 +646,11 @@ class LocalCluster:
         self.nodes[:] = [node for node in self.nodes if node.number in newest]
         for node in self.nodes:
             node.pid, node.created_s = newest[node.number].pid, newest[node.number].created_s
+        del self.routers[len(written.routers) :]
+        for router, current in zip(self.routers, written.routers, strict=False):
+            for name, value in asdict(current).items():  # another command may have recreated it with other ports
+                setattr(router, name, value)
+        self.routers.extend(written.routers[len(self.routers) :])
 
 
 def _created_s(process: psutil.Process) -> float:

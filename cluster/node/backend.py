@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from cluster.gateway.backend import Deliver, Follow
 from cluster.ids import SYSTEM_SHARD, NodeId, Principal, ShardId
-from cluster.node.admin.service import AdminService
 from cluster.node.call_times import CallTimes, OpenCalls
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.session.operations import Delta, Operation, Reply
@@ -70,13 +69,21 @@ class ClientStream(NodeStream):
         super().submit(operations)
 
 
+class Admin(Protocol):
+    """The handler of admin calls; see `cluster.node.admin.service`."""
+
+    async def call(self, method: str, request: dict[str, Any], principal: str) -> dict[str, Any]: ...
+
+    async def call_at(self, node: str, method: str, request: dict[str, Any], principal: str) -> dict[str, Any]: ...
+
+
 class NodeBackend:
     """The implementation of `cluster.gateway.backend.Backend` for a real node."""
 
     def __init__(
         self,
         loop: NodeLoop,
-        admin: AdminService,
+        admin: Admin,
         times: CallTimes,
         ready: Callable[[], bool],
         tracing: Tracing | None = None,

@@ -13,6 +13,7 @@ import asyncio
 import logging
 import ssl
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
@@ -137,21 +138,13 @@ class _Attempt(NamedTuple):
     """Resolves to whether the refresh succeeded."""
 
 
-class IssuerKeys:
-    """A background refresher of the signing keys of issuers. Implements `cluster.security.issuers.KeySource`.
+class KeyRefresher(ABC):
+    """A rate-limited background refresher of the signing keys of issuers. Implements `cluster.security.issuers.KeySource`.
 
-    fetch: see `fetch_keys`.
     clock_s: a monotonic clock.
     """
 
-    def __init__(
-        self,
-        decide: Decide,
-        fetch: Callable[[str, str], Awaitable[tuple[SigningKey, ...]]] = fetch_keys,
-        clock_s: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._decide = decide
-        self._fetch = fetch
+    def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
         self._clock_s = clock_s
         self._attempts: dict[str, _Attempt] = {}
         """The latest attempt for each authority."""
@@ -167,6 +160,33 @@ class IssuerKeys:
             self._attempts[authority.name] = _Attempt(now_s, asyncio.ensure_future(self._renew(authority)))
             return True
         return last.task.cancelled() or not last.task.result()
+
+    async def refreshed(self, authority: Authority, after_s: float) -> bool:
+        """Like `refresh`, but wait for the attempt and return whether the keys are up to date."""
+        return not self.refresh(authority, after_s) or await asyncio.shield(self._attempts[authority.name].task)
+
+    def stop(self) -> None:
+        """Cancel all refreshes in progress."""
+        for attempt in self._attempts.values():
+            attempt.task.cancel()
+
+    @abstractmethod
+    async def _renew(self, authority: Authority) -> bool:
+        """Update an authority's keys in the cluster metadata, and return whether that succeeded."""
+
+
+class IssuerKeys(KeyRefresher):
+    """A member's refresher, which fetches the keys from the issuer. fetch: see `fetch_keys`."""
+
+    def __init__(
+        self,
+        decide: Decide,
+        fetch: Callable[[str, str], Awaitable[tuple[SigningKey, ...]]] = fetch_keys,
+        clock_s: Callable[[], float] = time.monotonic,
+    ) -> None:
+        super().__init__(clock_s)
+        self._decide = decide
+        self._fetch = fetch
 
     async def _renew(self, authority: Authority) -> bool:
         issuer = authority.issuer
@@ -196,8 +216,3 @@ class IssuerKeys:
             )
             return False
         return True
-
-    def stop(self) -> None:
-        """Cancel all refreshes in progress."""
-        for attempt in self._attempts.values():
-            attempt.task.cancel()

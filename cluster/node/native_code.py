@@ -42,10 +42,10 @@ name.
 class NativeCode:
     """A WebAssembly compiler with an on-disk cache of native code.
 
-    folder: the cache directory, which is created on first use.
+    folder: the cache directory, which is created on first use, or None to cache nothing.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path | None) -> None:
         self._folder = folder
         self._one = asyncio.Lock()
 
@@ -62,13 +62,14 @@ class NativeCode:
 
     async def _guest(self, runs: Any, module: bytes, format: int) -> Guest | Program:
         """Load a module, compiling it first if it is not cached. Raises UnfitModule."""
-        file = self._folder / await asyncio.to_thread(runs.native_name, module, format)
-        kept = await asyncio.to_thread(_load, runs, module, format, file)
+        file = self._folder and self._folder / await asyncio.to_thread(runs.native_name, module, format)
+        kept = None if file is None else await asyncio.to_thread(_load, runs, module, format, file)
         if kept is not None:
             return kept
         native = await _compile(module, format)
-        with suppress(OSError):  # if the disk is full, the module is recompiled after a restart
-            await asyncio.to_thread(_keep, file, native)
+        if file is not None:
+            with suppress(OSError):  # if the disk is full, the module is recompiled after a restart
+                await asyncio.to_thread(_keep, file, native)
         guest: Guest | Program = await asyncio.to_thread(runs.load_native, module, native, format)
         return guest
 

@@ -16,7 +16,7 @@ import base64
 import gc
 import inspect
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -30,7 +30,7 @@ from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, StorageDamaged, StorageFull
 from cluster.gateway.identity import is_loopback_host
 from cluster.gossip.messages import Load
-from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.ids import SYSTEM_SHARD, NodeId, is_router
 from cluster.logs import log_event
 from cluster.node.admin.drain import remove_empty_nodes
 from cluster.node.assembly.core import Core, build_core, placement_rules
@@ -57,6 +57,7 @@ from cluster.node.membership.join_server import (
     initial_registration,
     register_message,
     required_version,
+    wall_ms,
 )
 from cluster.node.meter_hook import switch_off_charges
 from cluster.node.open_files import Shortage, open_files, raise_limit
@@ -204,7 +205,7 @@ class Node:
             self._security,
             files=files,
             ready=self._ready_for_clients,
-            streams=self._streams,
+            streams=lambda: self.gateways.streams,
         )
         await self._start_gateways()
         self._serve()
@@ -341,11 +342,13 @@ class Node:
         self.loop.on_frame(node, lane, frame)
 
     def on_connected(self, node: NodeId, boot_generation: int) -> None:
-        self.gossip.on_connected(node, boot_generation)
+        if not is_router(node):
+            self.gossip.on_connected(node, boot_generation)
         self.loop.on_connected(node, boot_generation)
 
     def on_disconnected(self, node: NodeId, refused: bool) -> None:
-        self.gossip.on_disconnected(node)
+        if not is_router(node):
+            self.gossip.on_disconnected(node)
         self.loop.on_disconnected(node, refused)
 
     def on_replaced(self, node: NodeId) -> None:
@@ -357,6 +360,7 @@ class Node:
     # -- events of the loop ------------------------------------------------------------------------------------------
 
     def _on_heartbeats(self) -> None:
+        self.network.router_server.review_credentials(wall_ms())
         if self._gossips:
             self.gossip.on_heartbeats()
             self.network.own_clock.look(len(self.core.peers) + 1)
@@ -466,11 +470,6 @@ class Node:
             return []
         return other_gateways(nodes, self.node, self.network.members.nodes_not_to_lead)
 
-    def _streams(self) -> Mapping[str, int]:
-        """Return each principal's open streams. The limit applies per port, so this is the higher of the two ports' counts."""
-        client, http = self.gateways.client, self.gateways.http
-        return client.streams if http is None else client.streams | http.streams
-
     def _ready_for_clients(self) -> bool:
         """The readiness check: whether this node has the cluster metadata and can reach the leaders that clients need."""
         return self.core.metadata.current.version > 0 and not self.core.routes.unreachable_leaders.sends_away
@@ -525,14 +524,19 @@ class Node:
         """Log a fatal error, and make `wait` raise it."""
         if self._ended is None or self._ended.done():
             return
-        reason, why = (error.reason, error.message) if isinstance(error, ClusterError) else (type(error).__name__, str(error))
-        _log.critical(
-            "node %(node)s is stopping after a fatal error: %(reason)s: %(why)s",
-            log_event("node_failed", reason=reason, node=self.node, why=why),
-            exc_info=error,
-        )
+        log_fatal(self.node, error)
         note_failure(Path(self.config.data_dir), error)
         self._ended.set_exception(error)
+
+
+def log_fatal(node: NodeId, error: BaseException) -> None:
+    """Log the error that stops a node."""
+    reason, why = (error.reason, error.message) if isinstance(error, ClusterError) else (type(error).__name__, str(error))
+    _log.critical(
+        "node %(node)s is stopping after a fatal error: %(reason)s: %(why)s",
+        log_event("node_failed", reason=reason, node=node, why=why),
+        exc_info=error,
+    )
 
 
 class _Stoppable(Protocol):

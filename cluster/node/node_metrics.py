@@ -101,6 +101,7 @@ COUNTERS: Final[Mapping[str, str]] = {
 class Sources:
     """The data sources of a node's metrics.
 
+    gossip: None on a router, which does not report the cluster's health.
     nodes: returns the status of every known node.
     resource_usage: measures disk and memory usage.
     storage_bytes: returns the storage engine's memory usage.
@@ -109,7 +110,7 @@ class Sources:
     """
 
     loop: NodeLoop
-    gossip: Gossip
+    gossip: Gossip | None
     nodes: Callable[[], list[NodeStatus]]
     resource_usage: Callable[[], ResourceUsage]
     storage_bytes: Callable[[], int]
@@ -146,12 +147,13 @@ class NodeMetrics:
         alive = [view.node for view in nodes if view.state is State.ALIVE]
         voters = [each async for each in in_pieces(voters_by_shard(core))]
         led = [core.routes.is_led(shard.shard) async for shard in in_pieces(core.router.map.shards)]
-        return {
+        health: dict[str, float] = {
             "moot_nodes_alive": len(alive),
             "moot_nodes_known": len(nodes),
             "moot_failures_tolerated": Tolerance(voters, alive).failures,
             "moot_shards_leaderless": led.count(False),
         }
+        return dict.fromkeys(health, math.nan) if self._sources.gossip is None else health
 
     async def _replicas(self) -> dict[str, float]:
         halted = waits = watches = documents = parked = cached = 0
@@ -191,9 +193,9 @@ class NodeMetrics:
             "moot_commands_aborted_total": loop.core.aborts.proposed,
             "moot_fsyncs_total": loop.syncs,
             "moot_event_loop_lag_seconds": loop.lag_ms / 1000,
-            "moot_event_loop_stalls_total": gossip.stalls,
-            "moot_gossip_health": gossip.health,
-            "moot_false_suspicions_total": gossip.refutations,
+            "moot_event_loop_stalls_total": math.nan if gossip is None else gossip.stalls,
+            "moot_gossip_health": math.nan if gossip is None else gossip.health,
+            "moot_false_suspicions_total": math.nan if gossip is None else gossip.refutations,
             "moot_client_streams": loop.core.client_streams,
             "moot_client_streams_used_ratio": self._sources.streams_used(),
             "moot_peer_frames_sent_total": self._sources.traffic.frames_sent,

@@ -26,8 +26,9 @@ from cluster.node.admin.context import Security
 from cluster.node.issuer_keys import Decide, IssuerKeys
 from cluster.node.membership.bootstrap import Shown
 from cluster.node.membership.credentials import Credentials, read_newer
-from cluster.security.certificates import Certificate, certificate_fingerprint, expires_s, key_fingerprint
+from cluster.security.certificates import Certificate, Proof, certificate_fingerprint, expires_s, key_fingerprint
 from cluster.security.issuers import IssuedTokens
+from cluster.security.router_credential import encode_token_keys, valid_until_s
 from cluster.security.sealing import Seal
 from cluster.security.secrets import Secrets, SecretsFolder
 from cluster.security.tls import gateway_context, show
@@ -85,14 +86,22 @@ class NodeSecurity:
         """Newer secrets that could not be stored because the disk was full."""
         self.key = key_fingerprint(credentials.key)
         contexts = credentials.contexts(cluster_id, config.node_id)
-        self.proof = PeerAuthenticator(contexts, cluster, key_of, lambda: access().distrusted, self._is_unaware, refused_peer)
+        self.proof = PeerAuthenticator(
+            contexts,
+            cluster,
+            key_of,
+            lambda: access().distrusted,
+            self._is_unaware,
+            refused_peer,
+            lambda shown: self.router_until_s(shown) > time.time(),
+        )
         self.seal = Seal(secrets.gossip_key, cluster, clock_us=lambda: time.time_ns() // 1000, entropy=os.urandom)
         self.issuer_keys = IssuerKeys(decide)
         self._signer = TokenSigner(secrets.token_key, cluster)
         self._verifier = TokenVerifier([], cluster, IssuedTokens(self.issuer_keys))
         self.identity = TokenIdentity(self._verifier, access, signer=self._signer, removed=removed)
         self.host = config.secure_client_host
-        self.names = _names(config)
+        self.names = gateway_names(config)
         self._hosts = (*self.names, config.advertised_host)
         """Can include 0.0.0.0, which a single node may advertise and its own machine can connect to."""
         self._own_tls = gateway_context(self._gateway_certificate(secrets))
@@ -139,6 +148,15 @@ class NodeSecurity:
         self.identity.judge_streams()
         self.admin.authority_fingerprint = self.authority
         self.admin.client_authority = secrets.authority.certificate_pem.decode() if self._certificate is None else ""
+
+    def router_until_s(self, shown: Proof) -> float:
+        """Return the Unix time until which a certificate admits a router, or 0 if it does not."""
+        return valid_until_s(self._credentials.secrets, shown)
+
+    @property
+    def token_keys(self) -> str:
+        """The public token keys, encoded for routers."""
+        return encode_token_keys(self._credentials.secrets)
 
     # -- OwnSecrets --------------------------------------------------------------------------------------------------
 
@@ -286,7 +304,7 @@ class ClientCertificate:
             self.renew()
 
 
-def _names(config: NodeConfig) -> tuple[str, ...]:
+def gateway_names(config: NodeConfig) -> tuple[str, ...]:
     """The host names and IP addresses by which clients reach the gateway."""
     announced = config.advertise_clients.rpartition(":")[0].strip("[]")
     given = (config.advertised_host, config.host, config.client_host, announced, *config.client_names)

@@ -104,7 +104,7 @@ class StuckReads:
 
     def report(self, read: Read, runaway: Runaway, pause_ms: float) -> None:
         """See quarantine.Host."""
-        _log.error(_REFUSED, log_event("read_interrupted", **_about(read, runaway.message, pause_ms / 1000)))
+        log_interrupted(read, runaway, pause_ms)
 
     def _running(self) -> Read | None:
         """Return the read that the page marks as running, if any."""
@@ -131,6 +131,11 @@ class StuckReads:
             return {each.read: each for each in msgspec.json.decode(self._path.read_bytes(), type=list[StuckRead])}
         except (OSError, ValueError):
             return {}
+
+
+def log_interrupted(read: Read, runaway: Runaway, pause_ms: float) -> None:
+    """Log that a read was interrupted and is quarantined."""
+    _log.error(_REFUSED, log_event("read_interrupted", **_about(read, runaway.message, pause_ms / 1000)))
 
 
 def _about(read: Read, why: str, pause_s: float) -> dict[str, object]:

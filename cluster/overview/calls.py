@@ -16,14 +16,14 @@ from cluster.client import HandshakeFailed
 from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials
 from cluster.client.handshake import why_failed
-from cluster.errors import ClusterError, PermissionDenied, Unauthenticated
+from cluster.errors import ClusterError, MemberRequired, PermissionDenied, Unauthenticated
 from cluster.http2.client import Http2Channel
 from cluster.http2.status import RpcError
 from cluster.v1 import admin_pb2, documents_pb2
 
 NODE_METADATA: Final = "moot-node"
 
-REFUSALS: Final = (HandshakeFailed, PermissionDenied, Unauthenticated)
+REFUSALS: Final = (HandshakeFailed, MemberRequired, PermissionDenied, Unauthenticated)
 """Errors that show that a node is reachable but rejects this caller."""
 
 

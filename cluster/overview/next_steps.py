@@ -30,6 +30,7 @@ NEXT_STEPS: Final = {
     "UNKNOWN_SPACE": "deploy it: moot space deploy NAME FILE; moot space list shows the deployed spaces",
     "UNKNOWN_SHARD": "moot shards list shows the existing shards",
     "UNKNOWN_NODE": "moot nodes shows the existing nodes",
+    "MEMBER_REQUIRED": "connect to one of these members: --address HOST:PORT",
     "INVALID_MOVE": "moot shards list shows the placement; moot shards show SHARD shows the changes in progress",
     "UNDER_MAINTENANCE": (
         "wait, or end that maintenance once its nodes are running again: moot node maintenance [--host] NODE --end"

@@ -84,9 +84,10 @@ async def overview_data(
     speaker = max(answers, key=lambda each: (answers[each][0].nodes_alive, -len(answers[each][0].shards_leaderless)))
     status = answers[speaker][0]
     try:
-        listed = (await ask_one(speaker, "ListNodes", timeout_s=PATIENT_S)).nodes
+        listing = await ask_one(speaker, "ListNodes", timeout_s=PATIENT_S)
     except ClusterError:
-        listed = []
+        listing = admin_pb2.ListNodesResponse()
+    listed = listing.nodes
     heard_of = {speaker.way.at(node.gateway_address) for node in listed if node.state == admin_pb2.NODE_STATE_ALIVE}
     if busy := [address for address in late if str(address) in silent and address in heard_of]:
         for address, answer in zip(busy, await asyncio.gather(*[one(each, PATIENT_S) for each in busy]), strict=True):
@@ -149,6 +150,7 @@ async def overview_data(
         "placement": placement,
         "recent_work": [row for row in map(slowness_row, [answer for answer, _ in heard]) if row is not None],
         "nodes": rows,
+        "routers": [row_of(each) for each in listing.routers],
     }
     return _judged(data, speaker.way.wall_ms(), whole=bool(status.healthy) and status.nodes_alive == status.nodes_total)
 

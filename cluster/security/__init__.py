@@ -10,6 +10,7 @@ node by the fingerprint of its key, so a stolen certificate authority (CA) key i
 | `certificates.py` | issuing node and gateway certificates, and reading the identity in one |
 | `tls.py` | TLS contexts for the peer port and for clients |
 | `invitation.py` | the join token for a new node |
+| `router_credential.py` | the reusable credential of routers |
 | `tokens.py` | signing and verifying user tokens |
 | `issuers.py` | verifying tokens from external identity providers |
 | `key_sets.py` | parsing the keys that those providers publish |

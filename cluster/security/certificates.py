@@ -5,6 +5,7 @@ expire: validity depends on whether the registry lists the node and its key, not
 
     moot://CLUSTER/node/NAME      for the peer port; NAME must match the name that the node claims
     moot://CLUSTER/gateway/NAME   for clients; not accepted on the peer port
+    moot:///router                for the peer port, shared by routers; never authenticates a node
 
 When a CA is replaced, it cross-signs its successor. That certificate is included in node and gateway chains, so a party that
 trusts only the old CA can still verify them.
@@ -16,7 +17,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from hashlib import sha256
 from typing import Final
@@ -38,6 +39,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 VALID_FROM: Final = datetime(2020, 1, 1, tzinfo=UTC)
 VALID_UNTIL: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """RFC 5280's value for a certificate without an expiration date. A machine with a wrong clock can still reach its peers."""
+ROUTER_URI: Final = "moot:///router"
+"""It names no cluster, so that a credential can be issued before the cluster starts."""
 NAME_CHARACTERS_MAX: Final = 64
 """The maximum length of an X.509 common name."""
 
@@ -58,11 +61,17 @@ class Proof:
     key: the fingerprint of the certificate's key.
     current: whether the cluster's current CA signed the certificate. Earlier CAs may be compromised, so a certificate from an
     earlier CA is accepted only if the certificate's key belongs to a registered node.
+    certificate: the certificate itself (DER).
     """
 
     uri: str
     key: bytes
     current: bool = True
+    certificate: bytes = field(default=b"", repr=False, compare=False)
+
+    def is_router_of(self, authority_pem: bytes) -> bool:
+        """Whether this is a router certificate that this CA signed directly."""
+        return self.uri == ROUTER_URI and _is_signed_by(x509.load_der_x509_certificate(self.certificate), authority_pem)
 
     def counts(self, registered: bytes) -> bool:
         """Whether this authenticates the node that it names. `registered` is that node's key, or empty for a new node."""
@@ -118,6 +127,10 @@ class CertificateAuthority:
         """Issue a node's certificate for the peer port."""
         return self._sign(node_uri(cluster_id, node), node, key, ())
 
+    def sign_router(self) -> Certificate:
+        """Issue a router certificate for the peer port, with a new key."""
+        return self._sign(ROUTER_URI, "Moot router", ec.generate_private_key(ec.SECP256R1()), ())
+
     def sign_gateway(self, cluster_id: str, node: str, hosts: Iterable[str]) -> Certificate:
         """Issue a certificate for the client port, with a new key. `hosts` are the names and IP addresses that clients use."""
         names = [_host(each) for each in dict.fromkeys(hosts)]
@@ -163,7 +176,7 @@ def proof_of(certificate_der: bytes, authority_pem: bytes = b"") -> Proof | None
     if len(uris) != 1:
         return None
     key = _fingerprint_of(certificate.public_key())  # type: ignore[arg-type]  # nodes have EC keys only
-    return Proof(uris[0], key, not authority_pem or _is_signed_by(certificate, authority_pem))
+    return Proof(uris[0], key, not authority_pem or _is_signed_by(certificate, authority_pem), certificate_der)
 
 
 def key_fingerprint(key: ec.EllipticCurvePrivateKey) -> bytes:
@@ -179,6 +192,12 @@ def key_pem(key: ec.EllipticCurvePrivateKey | Ed25519PrivateKey) -> bytes:
 def expires_s(certificates_pem: bytes) -> float:
     """Return the earliest expiration time in a certificate chain, in Unix seconds."""
     return min(each.not_valid_after_utc.timestamp() for each in x509.load_pem_x509_certificates(certificates_pem))
+
+
+def hosts_of(certificate_pem: bytes) -> list[str]:
+    """Return the host names and IP addresses in a gateway certificate."""
+    names = x509.load_pem_x509_certificate(certificate_pem).extensions.get_extension_for_class(x509.SubjectAlternativeName)
+    return [str(each.value) for each in names.value if isinstance(each, x509.DNSName | x509.IPAddress)]
 
 
 def certificate_fingerprint(certificate_pem: bytes) -> bytes:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection
 
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 from cluster.security.certificates import Proof, node_uri, proof_of
 from cluster.security.tls import PeerContexts
 from cluster.transport.peer import Refusal
@@ -27,6 +27,7 @@ class PeerAuthenticator:
     unaware: returns whether this node may have missed the news of such a compromise. Until the node has caught up, it accepts
         only certificates from the current CA, because no compromised node has that CA's key.
     refused: called with the name, address and reason when a peer fails to authenticate.
+    admits_router: returns whether a certificate belongs to a valid router credential.
     """
 
     def __init__(
@@ -37,6 +38,7 @@ class PeerAuthenticator:
         distrusted: Callable[[], Collection[str]] = tuple,
         unaware: Callable[[], bool] = lambda: False,
         refused: Callable[[str, str, str], None] = lambda name, address, reason: None,
+        admits_router: Callable[[Proof], bool] = lambda shown: False,
     ) -> None:
         self.contexts = contexts
         self._nodes = node_uri(cluster_id, "")
@@ -44,6 +46,7 @@ class PeerAuthenticator:
         self._distrusted = distrusted
         self._unaware = unaware
         self.refused = refused
+        self._admits_router = admits_router
 
     def accept(self, transport: asyncio.Transport) -> TlsTransport:
         """Wrap an inbound connection in TLS."""
@@ -55,6 +58,8 @@ class PeerAuthenticator:
 
     def judge(self, shown: Proof | None, node: str) -> Refusal | None:
         """Return why a peer fails to authenticate as `node`, or None if it succeeds. `shown` is None without a certificate."""
+        if is_router(node):
+            return None if shown is not None and self._admits_router(shown) else Refusal.UNPROVEN
         if shown is None or not shown.uri.startswith(self._nodes) or (not shown.current and self._unaware()):
             return Refusal.UNPROVEN
         known = self._key_of(NodeId(node))
@@ -68,7 +73,7 @@ class PeerAuthenticator:
         if shown is None:
             return False
         node = shown.uri.removeprefix(self._nodes)
-        return self.judge(shown, node) is None and node not in self._distrusted()
+        return shown.is_node and self.judge(shown, node) is None and node not in self._distrusted()
 
     def _read(self, certificate_der: bytes) -> Proof | None:
         return proof_of(certificate_der, self.contexts.authority)

@@ -59,6 +59,7 @@ class Introduced(Struct, frozen=True, array_like=True):
     wall_ms: the responder's wall clock.
     failure: the reason for a rejection, in which case the other fields are empty.
     secrets: the cluster secrets, if the requester does not have them. Release 0.1 ignores this field.
+        A router receives only the public token keys (`cluster.security.router_credential`).
     """
 
     cluster_id: str

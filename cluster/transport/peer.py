@@ -56,6 +56,8 @@ class Refusal(enum.StrEnum):
     HANDSHAKE_TIMEOUT = "handshake_timeout"
     TOO_MANY_CONNECTIONS = "too_many_connections"
     REMOVED = "removed"
+    NOT_ATTACHED = "not_attached"
+    """The peer is a router that must introduce itself first."""
     COPY = "copy"
     """An older process has the same boot generation, which happens only if a data directory was copied."""
     UNPROVEN = "unproven"

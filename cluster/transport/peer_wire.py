@@ -26,7 +26,7 @@ import msgspec
 from cluster.core.lanes import Lane
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidName
-from cluster.ids import NodeId, check_node
+from cluster.ids import NodeId, check_peer
 from cluster.transport.compression import decompress
 from cluster.transport.peer import Refusal
 
@@ -38,6 +38,7 @@ PROTOCOL_VERSION_MAX: Final = 4
 Version 2 (release 0.2) adds compressed frames, and the channels `join` and `access` of the system document.
 Version 3 (release 0.3) adds bundle format 3, and the commands that need `LIMITS_PROTOCOL_VERSION`.
 Version 4 (release 0.4) adds queries about halts, aborts and copies, and identifies the nodes that can run that release's code.
+It also admits routers.
 """
 HELLO_BYTES_MAX: Final = 4096
 """The largest frame that a peer may send before its Hello is accepted."""
@@ -150,7 +151,7 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Introduction(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A node's request to join the cluster or to update its addresses.
+    """A node's request to join the cluster or to update its addresses, or a router's request to attach to a member.
 
     cluster_id: the cluster's ID in hexadecimal, or empty for a joining node.
     directory: the ID of the node's data directory, in hexadecimal.
@@ -162,7 +163,7 @@ class Introduction(msgspec.Struct, frozen=True, array_like=True, tag=3):
     invitation: in a secure cluster, the secret of the invitation that the node uses.
     client_address: the `host:port` for clients, if it differs from `host` and `client_port`.
     starting: whether the node only asks for permission to start. Permission is granted if the node is registered and no other
-        process is using its name.
+        process is using its name. A router sets it to fetch the metadata without attaching.
     secrets: the version number of the node's cluster secrets. If the secrets have been rotated since that version, the response
         carries the latest secrets.
     """
@@ -238,7 +239,7 @@ def check_hello(hello: Hello, *, cluster_id: str, own_node: NodeId, version_min:
     if hello.boot_generation < 0 or not 0 <= hello.lane < len(Lane):
         return Refusal.MALFORMED
     try:
-        check_node(hello.node)
+        check_peer(hello.node)
     except InvalidName:
         return Refusal.MALFORMED
     return None

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from cluster.core.lanes import Lane
 from cluster.errors import TooLarge
 from cluster.http2.listening import stop_listening
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 from cluster.transport.peer import FRAME_BYTES_MAX, LaneBounds, PeerCounters, PeerEvents
 from cluster.transport.tcp_inbound import INBOUND_CONNECTIONS_MAX, InboundConnections, OnIntroduction
 from cluster.transport.tcp_local import LocalEnd
@@ -76,7 +76,7 @@ class TcpPeerTransport:
     @property
     def versions(self) -> Mapping[NodeId, int]:
         """The highest protocol version that each connected peer supports."""
-        return {node: link.peer_version for node, link in self._links.items() if link.peer_version}
+        return {node: link.peer_version for node, link in self._member_links() if link.peer_version}
 
     def version_of(self, node: NodeId) -> int:
         """Return the highest protocol version that a peer supports, or 0 while it is not connected."""
@@ -86,7 +86,7 @@ class TcpPeerTransport:
     @property
     def refusals(self) -> Mapping[NodeId, str]:
         """The reason for each peer that cannot connect because it is incompatible with this node."""
-        return {node: link.refusal for node, link in self._links.items() if link.refusal}
+        return {node: link.refusal for node, link in self._member_links() if link.refusal}
 
     def require_version(self, version: int) -> None:
         """Reject peers that do not support this protocol version, including those already connected."""
@@ -134,6 +134,19 @@ class TcpPeerTransport:
         if link is not None:
             link.cancel()
 
+    def attach(self, router: NodeId, host: str, port: int) -> None:
+        """Dial a router, and accept its connections."""
+        self._local.routers.add(router)
+        self.connect(router, host, port)
+
+    def forget(self, router: NodeId) -> None:
+        """Undo `attach`: close all connections with a router, without a callback, and drop its state."""
+        self._local.routers.discard(router)
+        self.disconnect(router)
+        self._inbound.close_peer(router)
+        self._local.generations.pop(router, None)
+        self._local.processes.pop(router, None)
+
     def bar(self, node: NodeId) -> None:
         """Disconnect a removed node, and reject its connections from now on."""
         self._local.barred.add(node)
@@ -172,11 +185,15 @@ class TcpPeerTransport:
     def take_packets(self) -> Mapping[NodeId, Packets]:
         """Return the packet counts for each connected peer since the last call."""
         taken: dict[NodeId, Packets] = {}
-        for node, link in self._links.items():
+        for node, link in self._member_links():
             for lane in link.lanes:
                 if lane.connection is not None:
                     taken[node] = taken.get(node, Packets()).plus(lane.connection.take_packets())
         return taken
+
+    def _member_links(self) -> list[tuple[NodeId, Link]]:
+        """Return the links to members. Routers do not count toward the cluster's versions, health or metrics."""
+        return [(node, link) for node, link in self._links.items() if not is_router(node)]
 
     def _on_admitted(self, node: NodeId, lane: Lane, newer: bool) -> None:
         link = self._links.get(node)

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster.core.lanes import Lane
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 from cluster.logs import log_event
 from cluster.transport.introduction import INTRODUCTION_TIMEOUT_MS, NOT_INVITED, Introduced, encode_introduced
 from cluster.transport.peer import FRAME_BYTES_MAX, Refusal
@@ -139,6 +139,8 @@ class InboundConnections:
         node, lane = NodeId(hello.node), Lane(hello.lane)
         if node in local.barred:
             return Refusal.REMOVED
+        if is_router(node) and node not in local.routers:
+            return Refusal.NOT_ATTACHED
         if local.knows_newer(node, hello.boot_generation):
             return Refusal.STALE_GENERATION
         if local.is_copy(node, hello.boot_generation, hello.process):
@@ -335,7 +337,8 @@ class Inbound(asyncio.Protocol):
         who = repr(who[:NAME_LOGGED_MAX])[1:-1] or self._node or "unknown peer"  # escape untrusted input
         reason = f"{refusal.value}: {why}" if why else refusal.value
         host = str(address and address[0])
-        level = logging.WARNING if self._local.is_news("accepted", who, host, reason) else logging.DEBUG
+        is_news = refusal is not Refusal.NOT_ATTACHED and self._local.is_news("accepted", who, host, reason)
+        level = logging.WARNING if is_news else logging.DEBUG
         if level == logging.WARNING and self._local.proof is not None and refusal in (Refusal.UNPROVEN, Refusal.WRONG_KEY):
             self._local.proof.refused(who, host, refusal.name)
         _log.log(

@@ -44,6 +44,7 @@ class LocalEnd:
     proof: the peer authenticator, in a secure cluster.
     generations: the latest known boot generation of each peer.
     barred: the removed nodes, whose connections are rejected.
+    routers: the attached routers. Connections from other routers are rejected.
     version_min: the lowest protocol version currently accepted.
     process, processes: the `Hello.process` of this node and of each peer.
     delayed_links: set if delay injection is enabled.
@@ -63,6 +64,7 @@ class LocalEnd:
     generations: dict[NodeId, int] = field(default_factory=dict)
     running: bool = False
     barred: set[NodeId] = field(default_factory=set)
+    routers: set[NodeId] = field(default_factory=set)
     version_min: int = PROTOCOL_VERSION_MIN
     process: str = ""
     processes: dict[NodeId, str] = field(default_factory=dict)

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster.core.lanes import Lane
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 from cluster.logs import log_event
 from cluster.transport.compression import BYTES_MIN, compress
 from cluster.transport.delayed_links import DelayedTransport
@@ -400,7 +400,7 @@ class Outbound(asyncio.Protocol):
                 Refusal(answer.refusal) if known else Refusal.MALFORMED,
                 "the peer is in a secure cluster, but this node has no cluster secrets" if plain else "",
             )
-            if answer.refusal in (Refusal.STALE_GENERATION, Refusal.COPY) and self._local.running:
+            if answer.refusal in (Refusal.STALE_GENERATION, Refusal.COPY) and self._may_fence:
                 self._local.events.on_replaced(link.node)
         elif not isinstance(answer, Hello):
             self._fail(Refusal.MALFORMED)
@@ -425,11 +425,17 @@ class Outbound(asyncio.Protocol):
             self._dialer.connection = self
             link.lane_up()
 
+    @property
+    def _may_fence(self) -> bool:
+        """Whether the peer's rejection is reported to the node, which may stop because of it."""
+        return self._local.running and not is_router(self._dialer.link.node)
+
     def _fail(self, refusal: Refusal, why: str = "") -> None:
         link = self._dialer.link
         self._counters.refuse(refusal)
         reason = f"{refusal.value}: {why}" if why else refusal.value
-        level = logging.WARNING if self._local.is_news("dialled", link.node, link.host, reason) else logging.DEBUG
+        is_news = refusal is not Refusal.NOT_ATTACHED and self._local.is_news("dialled", link.node, link.host, reason)
+        level = logging.WARNING if is_news else logging.DEBUG
         _log.log(
             level,
             "closed the %(lane)s connection to peer %(peer)s at %(host)s:%(port)d: %(reason)s",
@@ -440,7 +446,7 @@ class Outbound(asyncio.Protocol):
         self.abort()
         if refusal in LASTING:
             link.refusal = reason
-        if refusal is Refusal.REMOVED and self._local.running:
+        if refusal is Refusal.REMOVED and self._may_fence:
             self._local.events.on_barred(link.node)
 
     def close(self) -> None:

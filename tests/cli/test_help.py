@@ -21,7 +21,7 @@ from tests.cli.terminal import environment
 
 ROOT: Any = get_command(app)
 runner = CliRunner()
-WITHOUT_JSON = {("node", "start"), ("secrets", "create")}
+WITHOUT_JSON = {("node", "start"), ("secrets", "create"), ("secrets", "router")}
 """A node runs until it is stopped, and writes only logs. Secrets are JSON already."""
 
 

@@ -126,13 +126,24 @@ def test_stateful_sets_have_pods_of_their_own_and_share_services_and_the_disrupt
 
 def test_only_nodes_reach_the_ports_between_nodes() -> None:
     labels = {"app": "moot"}
-    everybody, nodes = manifest("NetworkPolicy")["spec"]["ingress"]
+    everybody, nodes, routers = manifest("NetworkPolicy")["spec"]["ingress"]
+    assert routers["from"] == [{"podSelector": {"matchLabels": {"app": "moot-router"}}}]
+    assert routers["ports"] == [{"port": DEFAULTS["peer_port"]}]
     assert everybody == {"ports": [{"port": DEFAULTS["client_port"]}]}
     assert nodes["from"] == [{"podSelector": {"matchLabels": labels}}]
     reached = {(each["port"], each.get("protocol", "TCP")) for each in nodes["ports"]}
     gossip = DEFAULTS["gossip_port"]
     assert reached == {(DEFAULTS["peer_port"], "TCP"), (gossip, "TCP"), (gossip, "UDP")}
     assert manifest("StatefulSet")["spec"]["template"]["metadata"]["labels"].items() >= labels.items()
+
+
+def test_router_pods_are_configured_as_routers_and_do_not_get_the_secrets() -> None:
+    template = manifest("Deployment", "moot-router")["spec"]["template"]
+    (container,) = template["spec"]["containers"]
+    environment = {each["name"]: each.get("value", "from-the-pod") for each in container["env"]}
+    assert config.load(DEPLOY / "moot.toml", environment).is_router
+    assert [each["secret"]["secretName"] for each in template["spec"]["volumes"] if "secret" in each] == ["moot-router"]
+    assert manifest("Service", "moot-routers")["spec"]["selector"] == template["metadata"]["labels"]
 
 
 def test_pods_have_no_account_of_kubernetes() -> None:

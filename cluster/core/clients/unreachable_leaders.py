@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 
 from cluster.core.context import CoreContext
 from cluster.errors import LeaderOutOfReach
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term, is_router
 from cluster.session.failures import failure_of
 from cluster.session.operations import Failure
 from cluster.shard.messages.ready import ReachItem, ReachReply, ReachRequest
@@ -196,6 +196,9 @@ class UnreachableLeaders:
         """Build one redirect error for each of the best gateways, to spread clients across them."""
         best, rest = sorted(ranks[0]), [node for rank in ranks[1:] for node in sorted(rank)]
         where = "cannot reach the leader of this document's shard" if leader else "cannot reach a majority of the cluster"
+        if is_router(self._node):  # its clients must not be sent to members
+            message = f"router {self._node} {where}: reconnect to another router"
+            return [failure_of(LeaderOutOfReach(message, retry_after_ms=RETRY_AFTER_MS, leader=leader, nodes="", gateways=""))]
         failures = []
         for first in range(len(best)):
             names = [*best[first:], *best[:first], *rest][:NAMED_MAX]

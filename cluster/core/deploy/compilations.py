@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from cluster.core.context import CoreContext
 from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 from cluster.shard.messages.ready import CompiledItem, CompileRequest
 from cluster.shard.model.deployments import Space
 
@@ -57,6 +57,8 @@ class CompilationExchange:
 
     def decided(self) -> None:
         """Handle a change of the cluster metadata by scheduling any new code for compilation in the next turn."""
+        if is_router(self._node):
+            return  # no leader waits for a router, which compiles code only when a query needs it
         codes, spaces = self._metadata.codes, self._metadata.current.spaces
         deployments = _deployments(spaces)
         if deployments != self._deployments:

@@ -55,7 +55,7 @@ ADDED: Final = {
         "recovery_unfinished": 3,
         "shards_reserved": 3,
     },
-    "ListNodes": {"nodes.vitals.files_short": 2},
+    "ListNodes": {"nodes.vitals.files_short": 2, "routers": 3},
     "ListHalted": {"halted.kind": 3, "frozen": 3},
     "SetMaintenance": {"maintenance.host": 3},
     "ChangeStanding": {"nodes": 3},

@@ -19,7 +19,7 @@ from cluster.config import address_text
 from cluster.core.node_core import NodeCore
 from cluster.core.replicas.lagging import Lagging
 from cluster.gossip.messages import Load, State
-from cluster.ids import NodeId, ShardId
+from cluster.ids import NodeId, ShardId, name_of
 from cluster.node.admin.context import AdminContext, Row, in_pieces, to_row
 from cluster.node.admin.document_time import documents_ahead
 from cluster.node.admin.leader_messages import Maintenance
@@ -125,7 +125,12 @@ async def list_nodes(context: AdminContext, request: Row) -> Row:
         }
         for node in context.nodes()
     ]
-    return {"nodes": rows}
+    routers = [
+        {"name": name_of(router), "peer_id": router, "gateway_address": known.client_address, "version": known.release}
+        for router, known in sorted(core.routers.attached.items())
+        if router in core.routers.connected
+    ]
+    return {"nodes": rows, "routers": routers}
 
 
 async def get_counters(context: AdminContext, request: Row) -> Row:

@@ -15,7 +15,7 @@ from cluster.gateway.logins import providers
 from cluster.gateway.server import Gateway
 from cluster.gateway.session import Dependencies
 from cluster.gossip.messages import State
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.service import AdminService
@@ -26,7 +26,7 @@ from cluster.node.assembly.storage import Storage
 from cluster.node.backend import NodeBackend, run_batch, run_operation
 from cluster.node.call_times import CallTimes
 from cluster.node.loop import monotonic_ms
-from cluster.node.membership.membership import Membership
+from cluster.node.membership.membership import NodeStatus
 from cluster.node.node_metrics import NodeMetrics, Sources
 from cluster.node.open_files import OpenFiles
 from cluster.node.public_pages import PublicPages
@@ -36,6 +36,7 @@ from cluster.shard.model.metadata_cache import MetadataCache
 if TYPE_CHECKING:
     from cluster.gateway.guard import App
     from cluster.gateway.http_server import HttpGateway, HttpServer
+    from cluster.node.router.security import RouterSecurity
     from cluster.node.security import NodeSecurity
 
 GATEWAYS_TOLD_MAX = 8
@@ -54,13 +55,18 @@ class Gateways:
     http: HttpGateway | None
     metrics: HttpServer | None
 
+    @property
+    def streams(self) -> Mapping[str, int]:
+        """Each principal's open streams. The limit applies per port, so this is the higher of the two ports' counts."""
+        return self.client.streams if self.http is None else self.client.streams | self.http.streams
+
 
 class _SessionSource:
     """A provider of the cluster information that the gateway needs for new sessions."""
 
-    def __init__(self, core: NodeCore, members: Membership, shared_port: int) -> None:
+    def __init__(self, core: NodeCore, nodes: Callable[[], list[NodeStatus]], shared_port: int) -> None:
         self._core = core
-        self._members = members
+        self._nodes = nodes
         self._shared_port = shared_port
         self._pages = PublicPages(core.metadata, core.bundle)
         self._source = random.Random()
@@ -77,7 +83,7 @@ class _SessionSource:
     def dependencies(self) -> Dependencies:
         """Return the cluster information, with a random sample of live gateways so that clients spread out on failover."""
         if monotonic_ms() >= self._addresses_until_ms:
-            nodes = [status for status in self._members.node_statuses() if status.client_address]
+            nodes = [status for status in self._nodes() if status.client_address]
             self._addresses = [status.client_address for status in nodes]
             if self._shared_port:  # a page from any machine's shared port may connect to this node
                 hosts = dict.fromkeys(address.rpartition(":")[0] for address in self._addresses)
@@ -96,6 +102,8 @@ class _SessionSource:
 
     def _leader_gateway(self, space: str, key: str) -> str:
         core = self._core
+        if is_router(core.node):
+            return ""  # its clients must not be sent to members
         leader = core.routes.leader(core.router.shard_of(space, key))
         return "" if leader is None or leader == core.node else core.metadata.current.client_address(leader)
 
@@ -171,12 +179,28 @@ def build_gateway(
         delayed_links=network.delayed_links,
     )
     backend = NodeBackend(loop, AdminService(context), times, ready, services.tracing)
-    sessions, secure = _SessionSource(loop.core, network.members, config.shared_client_port), security is not None
+    if security is not None:
+        from cluster.node.router.issuers import serve_refreshes
+
+        serve_refreshes(context.leaders, loop.core.metadata, security.issuer_keys)
+    return build_servers(config, loop.core, backend, security, node_metrics, times, files, network.members.node_statuses)
+
+
+def build_servers(
+    config: NodeConfig,
+    core: NodeCore,
+    backend: NodeBackend,
+    security: NodeSecurity | RouterSecurity | None,
+    node_metrics: NodeMetrics,
+    times: CallTimes,
+    files: OpenFiles,
+    nodes: Callable[[], list[NodeStatus]],
+) -> Gateways:
+    """Build the servers of a member or router. nodes: returns the nodes to which its clients may fail over."""
+    sessions, secure = _SessionSource(core, nodes, config.shared_client_port), security is not None
     limits = _limits(config, files.clients, secure=secure)
     return Gateways(
-        _client_gateway(
-            config, backend, limits, sessions, security, loop.core.metadata, partial(_metrics_app, node_metrics, times)
-        ),
+        _client_gateway(config, backend, limits, sessions, security, core.metadata, partial(_metrics_app, node_metrics, times)),
         _http_gateway(config, backend, _limits(config, files.http, secure=secure), sessions, security),
         _metrics_server(config, node_metrics, times),
     )
@@ -187,7 +211,7 @@ def _client_gateway(
     backend: NodeBackend,
     limits: Limits,
     sessions: _SessionSource,
-    security: NodeSecurity | None,
+    security: NodeSecurity | RouterSecurity | None,
     metadata: MetadataCache,
     metrics: Callable[[], App],
 ) -> Gateway:
@@ -221,7 +245,11 @@ def _client_gateway(
 
 
 def _http_gateway(
-    config: NodeConfig, backend: NodeBackend, limits: Limits, sessions: _SessionSource, security: NodeSecurity | None
+    config: NodeConfig,
+    backend: NodeBackend,
+    limits: Limits,
+    sessions: _SessionSource,
+    security: NodeSecurity | RouterSecurity | None,
 ) -> HttpGateway | None:
     if not config.http_port:
         return None

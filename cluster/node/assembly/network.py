@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from cluster.access import NodeAccess
 from cluster.config import NodeConfig
+from cluster.core.lanes import Lane
 from cluster.core.node_core import NodeCore
 from cluster.gossip.messages import Load
 from cluster.ids import NodeId
@@ -32,6 +33,7 @@ from cluster.node.membership.join_server import (
     wall_ms,
 )
 from cluster.node.membership.membership import Membership
+from cluster.node.membership.router_server import ROUTERS_MAX, RouterServer
 from cluster.node.own_clock import OwnClock
 from cluster.node.peer_packets import PeerPackets
 from cluster.node.stall_heartbeats import StallHeartbeater
@@ -81,6 +83,7 @@ class Network:
     members: Membership
     system_document: SystemDocumentClient
     join_server: JoinServer
+    router_server: RouterServer
 
 
 def build_network(
@@ -172,6 +175,9 @@ def build_network(
         secrets=security,
     )
     system_document = SystemDocumentClient(core, partial(run_operation, loop))
+    routers_max = min(ROUTERS_MAX, inbound_max // len(Lane) // 2)  # half of the connections are reserved for members
+    router_server = RouterServer(core, transport, lambda: transport.versions, security, routers_max)
+    loop.on_turn.append(router_server.release_departed)
     join_server = JoinServer(
         storage.cluster_id,
         core,
@@ -179,6 +185,7 @@ def build_network(
         on_new_address=members.on_new_address,
         versions=lambda: transport.versions,
         secrets=security,
+        routers=router_server,
     )
     return Network(
         transport=transport,
@@ -193,4 +200,5 @@ def build_network(
         members=members,
         system_document=system_document,
         join_server=join_server,
+        router_server=router_server,
     )

@@ -45,17 +45,21 @@ def build_services(
     """Attach the helpers to the loop. store: holds the archive. export: receives the spans of traces."""
     code = CodeAnalysis(loop, loader, NativeCode(storage.path / "native"))
     archiver = loop.core.archiver
-    archiving = archive_reads = tracing = None
+    archiving = archive_reads = None
     if store is not None and archiver is not None:
         from cluster.node.archive_reads import ArchiveReads
         from cluster.node.archiving import Archiving
 
         archiving = Archiving(loop, archiver, store.of(storage.cluster_id.hex()), deletes=bool(config.archive_days))
         archive_reads = ArchiveReads(loop, archiver, archiving.store)
-    if export is not None:
-        from cluster.node.tracing import Tracing
+    return Services(code, archiving, archive_reads, None if export is None else build_tracing(config, loop, export))
 
-        loop.core.traces.since_ms = wall_ms()
-        tracing = Tracing(config, loop.core.traces, random.Random(), export)
-        loop.on_turn.append(tracing.flush)
-    return Services(code, archiving, archive_reads, tracing)
+
+def build_tracing(config: NodeConfig, loop: NodeLoop, export: SpanExport) -> Tracing:
+    """Sample client calls, and export their spans after each turn."""
+    from cluster.node.tracing import Tracing
+
+    loop.core.traces.since_ms = wall_ms()
+    tracing = Tracing(config, loop.core.traces, random.Random(), export)
+    loop.on_turn.append(tracing.flush)
+    return tracing

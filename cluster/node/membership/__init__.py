@@ -10,6 +10,7 @@
 | `cluster_file.py` | the file CLUSTER: the initial configuration and the last known members |
 | `restored.py` | creates the data directory for a restored cluster |
 | `join_server.py` | handles introductions from other nodes, and registers them |
+| `router_server.py` | attaches routers to this node |
 | `membership.py` | connects to the registered nodes, and keeps this node's registration current |
 | `copies.py` | prevents two copies of a data directory from running as the same node |
 | `relocated.py` | tracks new node addresses that are not registered yet |

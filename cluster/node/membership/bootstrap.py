@@ -517,13 +517,18 @@ def introduction_of(config: NodeConfig, cluster_id: bytes, store: bytes, now_ms:
     )
 
 
-def check_answer(answer: Introduced, took_ms: float, address: str, cluster_id: bytes) -> JoinAnswer:
-    """Validate and decode the response from the node at `address`. Raises like `introduce_to`."""
+def check_accepted(answer: Introduced, took_ms: float, address: str) -> None:
+    """Raise the error in a response, or Unavailable if a retry may succeed."""
     if answer.failure is not None:
         error = error_of(answer.failure)
         if error.retryable or (isinstance(error, ClockSkewed) and took_ms > SLOW_ANSWER_MS):
             raise Unavailable(f"{address}: {error.message}")
         raise error
+
+
+def check_answer(answer: Introduced, took_ms: float, address: str, cluster_id: bytes) -> JoinAnswer:
+    """Validate and decode the response from the node at `address`. Raises like `introduce_to`."""
+    check_accepted(answer, took_ms, address)
     try:
         found = bytes.fromhex(answer.cluster_id)
     except ValueError:

@@ -39,9 +39,10 @@ from cluster.errors import (
     WrongCluster,
 )
 from cluster.gateway import audit
-from cluster.ids import NodeId
+from cluster.ids import NodeId, is_router
 from cluster.logs import log_event
 from cluster.node.membership.copies import check_not_running
+from cluster.node.membership.router_server import RouterServer
 from cluster.node.membership.shared_secrets import SharedSecrets, may_give
 from cluster.node.system_document import SystemDocumentClient, refusal_of
 from cluster.session.failures import failure_of
@@ -112,6 +113,7 @@ class JoinServer:
     the commit: a commit needs a leader, and there may be no leader until the nodes find each other.
     versions: returns the protocol version of each connected peer.
     secrets: None in a plain cluster.
+    routers: admits routers, which are never registered. Without it, their peer IDs are rejected as invalid names.
     """
 
     def __init__(
@@ -123,6 +125,7 @@ class JoinServer:
         on_new_address: Callable[[RegisteredNode], None] = lambda node: None,
         versions: Callable[[], Mapping[NodeId, int]] = dict,
         secrets: SharedSecrets | None = None,
+        routers: RouterServer | None = None,
     ) -> None:
         self._cluster_id = cluster_id
         self._core = core
@@ -131,6 +134,7 @@ class JoinServer:
         self._on_new_address = on_new_address
         self._versions = versions
         self._secrets = secrets
+        self._routers = routers
 
     async def answer(self, introduction: Introduction, proof: Proof | None = None) -> Introduced:
         """Respond to an introduction with the cluster metadata or a rejection.
@@ -138,6 +142,8 @@ class JoinServer:
         proof: the identity from the node's certificate, if it presented one.
         """
         try:
+            if self._routers is not None and is_router(introduction.node):
+                return self._answer_router(self._routers, introduction, proof)
             secrets = self._secrets
             invitation = "" if secrets is None else await self._check_proof(introduction, proof, secrets)
             registered = await self._register(introduction, invitation)
@@ -170,6 +176,19 @@ class JoinServer:
             )
             failed = InvalidRequest(f"the introduction failed: {type(error).__name__}")
             return Introduced("", b"", self._clock_ms(), cluster.__version__, failure_of(failed))
+
+    def _answer_router(self, routers: RouterServer, introduction: Introduction, proof: Proof | None) -> Introduced:
+        """Send the metadata to a router that is looking for the cluster, or attach one that has found it."""
+        token_keys, metadata = routers.authenticate(proof, self._clock_ms()), b""
+        self._check_release_and_cluster(introduction)
+        if introduction.starting:
+            routers.check_cluster()
+            self._check_clock(introduction)
+            self._check_address()
+            metadata = self._core.metadata.encode()
+        else:
+            routers.attach(introduction, proof)
+        return Introduced(self._cluster_id.hex(), metadata, self._clock_ms(), cluster.__version__, secrets=token_keys)
 
     async def register(self, node: dict[str, object], access: NodeAccess, invitation: str = "") -> dict[str, Any]:
         """Send a registration to the system document, and return its response. Raises ClusterError.

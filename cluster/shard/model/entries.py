@@ -155,6 +155,9 @@ def importer_of(space: str) -> str:
 FILES = "files@moot"
 """The principal under which a gateway reads a file's chunks once the caller is authorized to see it. Clients cannot use it."""
 
+NOBODY = "nobody@moot"
+"""The principal for reading public files. No document admits it, and those reads do not run a document."""
+
 ADDERS = "adders@moot"
 """The principal that sends a node's coalesced tally increments (`cluster.core.clients.tallies`). Clients cannot use it."""
 

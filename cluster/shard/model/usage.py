@@ -149,9 +149,11 @@ class Usage:
     """One node's metering of steps per space, and its leases on the spaces' balances.
 
     wanting: the spaces for which this node should request more steps from the balance.
+    leasing: false on a router. Accounts would keep an entry for each of its processes, and lose their unused steps.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, leasing: bool = True) -> None:
+        self._leasing = leasing
         self.spaces: dict[str, SpaceUse] = {}
         self.leases: dict[str, Lease] = {}
         self.wanting: dict[str, None] = {}
@@ -159,6 +161,8 @@ class Usage:
 
     def decided(self, balances: Iterable[Balance]) -> None:
         """Adopt the balances from new cluster metadata. Leases keep their counters, which only grow."""
+        if not self._leasing:
+            return
         for balance in balances:
             lease = self.leases.setdefault(balance.space, Lease())
             if balance.daily != lease.daily:

@@ -1,0 +1,126 @@
+"""Attaches routers to this member, and closes their connections when the node core forgets them.
+
+An attachment is local to one process of a member. It needs no leader, and changes nothing in the cluster metadata.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final, Protocol
+
+import cluster
+from cluster.config import address_text, split_address
+from cluster.core.node_core import NodeCore
+from cluster.core.routers import AttachedRouter
+from cluster.errors import ConfigurationInvalid, ReleaseMismatch, Unavailable
+from cluster.ids import NodeId, check_peer
+from cluster.logs import log_event
+from cluster.transport.peer_wire import Introduction
+
+if TYPE_CHECKING:
+    from cluster.node.security import NodeSecurity
+    from cluster.security.certificates import Proof
+
+ROUTERS_PROTOCOL_VERSION: Final = 4
+ROUTERS_MAX: Final = 128
+_log = logging.getLogger(__name__)
+
+
+class RouterTransport(Protocol):
+    """The methods of `TcpPeerTransport` that manage the connections with routers."""
+
+    def attach(self, router: NodeId, host: str, port: int) -> None: ...
+
+    def forget(self, router: NodeId) -> None: ...
+
+
+class RouterServer:
+    """The admission control for routers on one member.
+
+    versions: returns the protocol version of each connected member.
+    security: None in a plain cluster.
+    """
+
+    def __init__(
+        self,
+        core: NodeCore,
+        transport: RouterTransport,
+        versions: Callable[[], Mapping[NodeId, int]] = dict,
+        security: NodeSecurity | None = None,
+        routers_max: int = ROUTERS_MAX,
+    ) -> None:
+        self._core = core
+        self._transport = transport
+        self._versions = versions
+        self._security = security
+        self._routers_max = routers_max
+        self._credentials: dict[NodeId, tuple[int, float]] = {}
+        """For each router of a secure cluster: the number of the secrets that admitted it, and when its credential ends."""
+
+    def authenticate(self, proof: Proof | None, wall_ms: int) -> str:
+        """Check a router's credential, and return the public token keys. Raises ConfigurationInvalid or Unavailable."""
+        security = self._security
+        if security is None:
+            return ""
+        if security.number < self._core.metadata.current.access.secrets.safe_from:
+            raise Unavailable(f"{self._core.node} has not received the latest secrets yet")
+        if proof is None or security.router_until_s(proof) * 1000 <= wall_ms:
+            raise ConfigurationInvalid(
+                "the router credential is missing or revoked; create a new one with `moot secrets router`",
+                field="router_credential",
+            )
+        return security.token_keys
+
+    def check_cluster(self) -> None:
+        """Raise Unavailable or ReleaseMismatch if the cluster cannot serve routers."""
+        self._check_bootstrapped()
+        if old := sorted(node for node, version in self._versions().items() if version < ROUTERS_PROTOCOL_VERSION):
+            raise ReleaseMismatch(
+                f"routers require release 0.4 or later on all nodes; first upgrade {', '.join(old)}",
+                release=cluster.__version__,
+            )
+
+    def _check_bootstrapped(self) -> None:
+        if not self._core.metadata.current.version:
+            raise Unavailable("this cluster is still bootstrapping", retry_after_ms=500)
+
+    def attach(self, introduction: Introduction, proof: Proof | None = None) -> None:
+        """Dial back to an authenticated router, unless it is attached already. Raises ClusterError."""
+        core, router = self._core, NodeId(introduction.node)
+        if router in core.routers.attached:
+            return
+        self._check_bootstrapped()
+        check_peer(router)
+        host, port = split_address(address_text(introduction.host, introduction.peer_port))
+        for other, known in list(core.routers.attached.items()):
+            if (known.host, known.peer_port) == (host, port):
+                core.forget_router(other)  # the new process has taken over its address
+        self.release_departed()
+        if len(core.routers.attached) >= self._routers_max:
+            raise Unavailable(f"{core.node} has reached its limit of {self._routers_max} routers")
+        address = introduction.client_address or address_text(host, introduction.client_port)
+        core.routers.attached[router] = AttachedRouter(host, port, address, introduction.release, core.now_ms)
+        if self._security is not None and proof is not None:
+            self._credentials[router] = self._security.number, self._security.router_until_s(proof)
+        self._transport.attach(router, host, port)
+
+    def review_credentials(self, wall_ms: int) -> None:
+        """Forget the routers whose credentials have ended, and all routers after a rotation.
+
+        Those whose credentials are still valid attach again, and so receive the new token keys.
+        """
+        if self._security is None:
+            return
+        current = max(self._security.number, self._core.metadata.current.access.secrets.safe_from)
+        for router, (number, until_s) in self._credentials.items():
+            if (number < current or until_s * 1000 <= wall_ms) and router in self._core.routers.attached:
+                self._core.forget_router(router)
+
+    def release_departed(self) -> None:
+        """Close the connections of the routers that the node core has forgotten. Call this after each turn."""
+        while self._core.routers.departed:
+            router = self._core.routers.departed.pop()
+            self._transport.forget(router)
+            self._credentials.pop(router, None)
+            _log.info("router %(peer)s is no longer attached", log_event("router_forgotten", peer=router))

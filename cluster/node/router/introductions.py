@@ -1,0 +1,69 @@
+"""The requests with which a router finds its cluster and attaches to a member (see `cluster.transport.introduction`)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from cluster.config import NodeConfig, address_text
+from cluster.errors import ConfigurationInvalid, InvitationInvalid, ReleaseMismatch
+from cluster.ids import NodeId
+from cluster.node.membership.bootstrap import JoinAnswer, check_accepted, check_answer, introduction_of
+from cluster.node.membership.join_server import wall_ms
+from cluster.node.membership.router_server import ROUTERS_PROTOCOL_VERSION
+from cluster.transport.introduction import NOT_INVITED, Introduced, introduce, is_any_node
+
+if TYPE_CHECKING:
+    import ssl
+
+    from cluster.node.router.security import RouterSecurity
+
+
+class Introductions:
+    """A router's client for the introduction protocol. Its methods raise Unavailable, or the member's rejection.
+
+    tls: the context that presents the router's credential, or None in a plain cluster.
+    security: set once the router knows its cluster, so that members are checked against their registered keys.
+    """
+
+    def __init__(self, config: NodeConfig, node: NodeId, tls: ssl.SSLContext | None) -> None:
+        self._config = config
+        self._node = node
+        self._tls = tls
+        self._cluster_id = b""
+        self.security: RouterSecurity | None = None
+
+    async def find(self, host: str, port: int) -> JoinAnswer:
+        """Fetch the cluster metadata from a member. The first response determines the router's cluster."""
+        found = check_answer(*await self._ask(host, port, starting=True), address_text(host, port), self._cluster_id)
+        self._cluster_id = found.cluster_id
+        return found
+
+    async def attach(self, host: str, port: int) -> None:
+        """Ask a member to dial back and to accept this router's connections."""
+        answer, took_ms = await self._ask(host, port, starting=False)
+        check_accepted(answer, took_ms, address_text(host, port))
+        if self.security is not None:
+            self.security.take_token_keys(answer.secrets)
+
+    async def _ask(self, host: str, port: int, *, starting: bool) -> tuple[Introduced, float]:
+        introduction = replace(
+            introduction_of(self._config, self._cluster_id, b"", wall_ms()),
+            node=self._node,
+            version_min=ROUTERS_PROTOCOL_VERSION,
+            starting=starting,
+        )
+        is_node = is_any_node if self.security is None else self.security.proof.is_node
+        answer, took_ms = await introduce(host, port, introduction, self._tls, is_node)
+        reason, address = answer.failure and answer.failure.reason, address_text(host, port)
+        if reason == InvitationInvalid.reason and answer.release == NOT_INVITED.release:
+            raise ConfigurationInvalid(
+                f"{address} belongs to a secure cluster; set router_credential to a file from `moot secrets router`",
+                field="router_credential",
+            )
+        if reason == InvitationInvalid.reason:  # an older release takes a router for a node without an invitation
+            raise ReleaseMismatch(
+                f"routers require release 0.4 or later on all nodes; first upgrade {address}", release=answer.release
+            )
+        return answer, took_ms

@@ -1,0 +1,150 @@
+"""Tests for a real router in front of a single member, both in this process."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+import urllib.request
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.checkers.routers import holder_of
+from chaos.live.processes import until
+from cluster.client import connect
+from cluster.config import load
+from cluster.errors import ConfigurationInvalid, MemberRequired, Unauthenticated
+from cluster.gateway.http import TOKEN_PATH
+from cluster.local.examples import example
+from cluster.local.node_secrets import NodeSecrets
+from cluster.local.ports import choose_ports
+from cluster.node.router.node import RouterNode
+from cluster.security.certificates import proof_of
+from cluster.security.router_credential import RouterCredential, valid_until_s
+from cluster.security.secrets import CLIENTS_GO_ON_S, Secrets
+from tests.node.issuer import local_issuer
+from tests.node.membership.test_bootstrap import a_cluster, comes
+from tests.security.providers import firebase, jwk, rsa_key
+
+ROUTER = {"node_id": "r1", "role": "gateway", "join": "127.0.0.1:7401"}
+COUNTER = [{"path": "counter.py", "content": example("counter").read_bytes()}]
+
+
+@asynccontextmanager
+async def a_router(join: str, **settings: Any) -> AsyncIterator[tuple[RouterNode, str]]:
+    """A running router, and its client address."""
+    ports = dict(zip(("client_port", "peer_port"), choose_ports(1, 2)[0], strict=True))
+    router = RouterNode(load(None, {}, {**ROUTER, "join": join, **ports, **settings}))
+    try:
+        await router.start()
+        yield router, f"127.0.0.1:{router.config.client_port}"
+    finally:
+        await router.stop()
+
+
+async def fetch(url: str, token: str, ca: str, method: str = "GET") -> str:
+    def run() -> str:
+        request = urllib.request.Request(url, headers={"authorization": f"Bearer {token}"}, method=method)
+        with urllib.request.urlopen(request, timeout=20, context=ssl.create_default_context(cadata=ca)) as answer:
+            return str(answer.read().decode())
+
+    return await asyncio.to_thread(run)
+
+
+@pytest.mark.parametrize(
+    ("settings", "field"),
+    [
+        ({"join": None}, "join"),
+        ({"host": "0.0.0.0"}, "advertise"),
+        ({"secrets_file": "moot.secrets"}, "secrets_file"),
+        ({"role": "storage", "data_dir": "data", "router_credential": "file"}, "router_credential"),
+    ],
+)
+def test_settings_that_contradict_the_role_are_rejected(settings: dict[str, Any], field: str) -> None:
+    with pytest.raises(ConfigurationInvalid) as raised:
+        load(None, {}, ROUTER | settings)
+    assert raised.value.details["field"] == field
+
+
+def test_a_credential_admits_only_routers_and_ends_with_the_grace_period() -> None:
+    secrets = Secrets.create()
+    text = RouterCredential.issue(secrets, ["localhost"], 0).encode()
+    assert secrets.authority.key_pem().decode().splitlines()[2] not in text
+    assert secrets.token_key.private_bytes_raw().hex() not in text
+    credential = RouterCredential.decode(text.encode(), "file")
+    peer, gateway = (
+        proof_of(ssl.PEM_cert_to_DER_cert(each.certificate.decode())) for each in (credential.peer, credential.gateway)
+    )
+    assert peer is not None
+    assert gateway is not None
+    assert (peer.is_node, gateway.is_node, valid_until_s(secrets, gateway)) == (False, False, 0)
+    later = secrets.successor(1, 0), secrets.successor(1, 0, stolen=True), Secrets.create()
+    assert [valid_until_s(each, peer) for each in later] == [CLIENTS_GO_ON_S, 0, 0]
+    with pytest.raises(ConfigurationInvalid, match="not a valid router credential"):
+        RouterCredential.decode(secrets.encode().encode(), "file")
+
+
+async def test_a_router_serves_documents_and_leaves_no_trace(tmp_path: Path) -> None:
+    async with (
+        a_cluster(tmp_path) as (node, join),
+        connect(f"127.0.0.1:{node.config.client_port}", principal="o@x") as operator,
+    ):
+        await operator.admin("DeploySpace", space="counter", files=COUNTER)
+        nodes = node.core.metadata.current.nodes
+        async with a_router(join) as (router, address), connect(address, principal="ann@acme", near="counter/a") as client:
+            await client.create("counter", "a")
+            assert (await client.send("counter", "a", "add")).value == 1
+            assert client.address == address
+            assert [key async for key, _ in client.list("counter")] == ["a"]
+            assert [(each.name, each.gateway_address) for each in (await operator.admin("ListNodes")).routers] == [
+                ("r1", address)
+            ]
+            with pytest.raises(MemberRequired, match=operator.address):
+                await client.admin("GetStatus")
+        await comes(lambda: not node.core.routers.attached)
+        turns = node.loop.turns
+        await comes(lambda: node.loop.turns > turns + 2)
+        assert (holder_of(node, {router.node}), node.core.metadata.current.nodes) == ("", nodes)
+
+
+async def test_a_secure_router_follows_new_keys_until_its_credential_is_revoked(tmp_path: Path) -> None:
+    async with a_cluster(tmp_path, init="secure") as (node, join), local_issuer() as issuer:
+        own, file, member = NodeSecrets(tmp_path / "n1"), tmp_path / "credential", f"127.0.0.1:{node.config.client_port}"
+        assert own.secrets is not None
+        ca, provider = own.secrets.authority.certificate_pem.decode(), firebase(issuer.base)
+        file.write_text(RouterCredential.issue(own.secrets, ["127.0.0.1"], time.time()).encode())
+        issuer.pages = provider.pages
+        with pytest.raises(ConfigurationInvalid, match="set router_credential"):
+            await a_router(join).__aenter__()
+
+        async def add(address: str, token: str) -> Any:
+            async with connect(address, token=token, ca=ca) as client:
+                return (await client.send("counter", "a", "add")).value
+
+        async with connect(member, token=own.token(""), ca=ca) as operator:
+            await operator.admin("DeploySpace", space="counter", files=COUNTER)
+            await operator.admin("AddAuthority", name="acme", issuer=provider.issuer, audience=provider.audience, ca=issuer.ca)
+            await operator.create("counter", "a")
+            async with a_router(join, router_credential=file) as (router, address):
+                assert "moot_client_streams" in await fetch(f"https://{address}/-/metrics", own.token("")(), ca)
+                page_token = await fetch(f"https://{address}/counter/a{TOKEN_PATH}", own.token("")(), ca, "POST")
+                assert await add(address, page_token) == 1
+                with pytest.raises(Unauthenticated):
+                    await add(member, page_token)
+
+                provider.key_set["keys"].append(jwk(rsa_key(), "new", "RS256"))
+                token = provider.token(int(time.time()), header={"kid": "new"})
+                assert await until(lambda: add(address, token), "the issuer's new key is accepted") == 2
+
+                await operator.admin("RotateSecrets")
+                token = NodeSecrets(tmp_path / "n1").token("")()
+                assert await until(lambda: add(address, token), "the cluster's new key is accepted") == 3
+
+                await operator.admin("RotateSecrets", stolen=True)
+                with pytest.raises(ConfigurationInvalid, match="revoked"):
+                    await asyncio.wait_for(router.wait(), 60)
+                assert not node.core.routers.attached
