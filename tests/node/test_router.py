@@ -95,7 +95,7 @@ async def test_a_router_serves_documents_and_leaves_no_trace(tmp_path: Path) -> 
     ):
         await operator.admin("DeploySpace", space="counter", files=COUNTER)
         nodes = node.core.metadata.current.nodes
-        async with a_router(join) as (router, address), connect(address, principal="ann@acme", near="counter/a") as client:
+        async with a_router(join) as (router, address), connect(address, principal="ann@acme") as client:
             await client.create("counter", "a")
             assert (await client.send("counter", "a", "add")).value == 1
             assert client.address == address
@@ -105,6 +105,11 @@ async def test_a_router_serves_documents_and_leaves_no_trace(tmp_path: Path) -> 
             ]
             with pytest.raises(MemberRequired, match=operator.address):
                 await client.admin("GetStatus")
+            async with connect(address, principal="ann@acme", near="counter/a") as direct, asyncio.timeout(60):
+                sent = 1
+                while direct.address != operator.address:
+                    sent += 1
+                    assert (await direct.send("counter", "a", "add")).value == sent
         await comes(lambda: not node.core.routers.attached)
         turns = node.loop.turns
         await comes(lambda: node.loop.turns > turns + 2)

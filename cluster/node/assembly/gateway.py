@@ -15,7 +15,7 @@ from cluster.gateway.logins import providers
 from cluster.gateway.server import Gateway
 from cluster.gateway.session import Dependencies
 from cluster.gossip.messages import State
-from cluster.ids import NodeId, is_router
+from cluster.ids import NodeId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.service import AdminService
@@ -102,8 +102,6 @@ class _SessionSource:
 
     def _leader_gateway(self, space: str, key: str) -> str:
         core = self._core
-        if is_router(core.node):
-            return ""  # its clients must not be sent to members
         leader = core.routes.leader(core.router.shard_of(space, key))
         return "" if leader is None or leader == core.node else core.metadata.current.client_address(leader)
 
