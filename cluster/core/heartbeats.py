@@ -49,6 +49,8 @@ class Heartbeats:
         self._config = config
         self.due_ms = now_ms
         """When this node's next heartbeat round is due."""
+        self.greeting_due = False
+        """Whether some peer needs the leader list before that round."""
         self.fenced = ""
         """The reason why this node must stop, or empty."""
         self.identified: set[NodeId] = set()
@@ -59,6 +61,13 @@ class Heartbeats:
         """
         self.lacking_code: set[NodeId] = set()
         """Peers whose latest heartbeat reported that they are still fetching code."""
+
+    def greet(self, now_ms: float) -> None:
+        """Have the next turn send the leader list to the peers that lack it. A small cluster sends a full round."""
+        if self._pacer.enabled:
+            self.greeting_due = self._schedule.parts_called = True
+        else:
+            self.due_ms = min(self.due_ms, now_ms)
 
     def on_frame(self, node: NodeId, frame: bytes, now_ms: float) -> None:
         """Handle a frame from a peer's liveness connection. Raises InvalidRequest if it is malformed."""
@@ -108,7 +117,7 @@ class Heartbeats:
     def _on_reply(self, node: NodeId, reply: HeartbeatReply, now_ms: float) -> None:
         sent_ms = self._liveness.on_reply(node, reply, now_ms)
         if reply.list_needed:
-            self.due_ms = now_ms
+            self.greet(now_ms)
         if sent_ms is not None:
             self._clocks.heard(node, reply.wall_ms, sent_ms, now_ms)
             self._cluster_time.raise_to(reply.cluster_ms, now_ms)

@@ -405,6 +405,12 @@ class NodeLiveness:
         self._next_round(self.repeatable.peers, now_ms)
         return [(node, self._heartbeat(node, now_ms, True)) for node in members]
 
+    def begin_greeting(self, peers: list[NodeId], now_ms: float) -> list[tuple[NodeId, Heartbeat]]:
+        """Start a round for only those of `peers` that lack the leader list, such as newly connected ones."""
+        self._next_round(tuple(peers), now_ms)
+        lacking = [node for node in peers if self._peer(node).sent_list != self._digest]
+        return [(node, self._heartbeat(node, now_ms, False)) for node in lacking]
+
     def _in_time(self, peer: _Peer, since_ms: float) -> bool:
         """Return whether a peer is responsive, and none of its heartbeats or replies has been outstanding since `since_ms`."""
         return peer.heard and peer.acking and self._count_from_ms(min(peer.pace.expected_ms, peer.asked_ms)) > since_ms

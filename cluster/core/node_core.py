@@ -440,7 +440,7 @@ class NodeCore:
         self._transfers.node_connected(node, now_ms)
         self._turn.send_now(node, ResetItem())
         self._schedule.moved.update(dict.fromkeys(self.divergences.reconnected(node)))
-        self._heartbeats.due_ms = min(self._heartbeats.due_ms, now_ms)
+        self._heartbeats.greet(now_ms)
 
     def on_disconnected(self, node: NodeId, refused: bool, now_ms: float) -> None:
         """Handle a broken connection. `refused` means that reconnecting was refused, so the peer's process has exited."""
@@ -501,6 +501,10 @@ class NodeCore:
         self._now_ms = now_ms
         self._compilations.analysed(code_hash)
 
+    def ask_compiled(self, node: NodeId, code_hash: bytes) -> None:
+        """Ask a peer that knows of a deployment to report when it has compiled the code."""
+        self._compilations.ask(node, code_hash)
+
     # -- input from the gateway --------------------------------------------------------------------------------------
 
     def submit(self, stream: int, operations: list[Operation], now_ms: float) -> None:
@@ -550,6 +554,8 @@ class NodeCore:
         if self._schedule.parts_called:
             for part in self._parts_after:
                 part.tick(now_ms)
+        if self._heartbeats.greeting_due and now_ms < self._heartbeats.due_ms:
+            self._greet(now_ms)
         if self._turn.round_needed and self.pacer.enabled:
             self._beat_for_reads(now_ms)
         elif beats or self._turn.round_needed:
@@ -750,6 +756,16 @@ class NodeCore:
         if leader is not None:
             self.divergences.reports.retry_soon()
 
+    def _heartbeat_peers(self) -> list[NodeId]:
+        return [peer for peer in self.peers if peer in self.connected and peer not in self.barred]
+
+    def _greet(self, now_ms: float) -> None:
+        """Send a round to only the peers that lack the leader list."""
+        self._heartbeats.greeting_due = False
+        peers = self._heartbeat_peers()
+        self.liveness.lacks_code = self._bundles.may_get_more(peers)
+        self._outbox.beat(self.liveness.begin_greeting(peers + sorted(self.routers.connected), now_ms))
+
     def _beat_for_reads(self, now_ms: float) -> None:
         """Send a round to only the nodes that can confirm the waiting reads, unless a full round is due anyway."""
         if now_ms >= self._heartbeats.due_ms or not self.liveness.list_sent:
@@ -763,6 +779,7 @@ class NodeCore:
     def _beat(self, now_ms: float) -> None:
         """Send one heartbeat round and perform the periodic work that is tied to it."""
         self._heartbeats.due_ms = now_ms + self._config.heartbeat_ms
+        self._heartbeats.greeting_due = False
         disk_hangs = now_ms - self._outbox.waits_since_ms(now_ms) > self._config.election_timeout_ms
         if disk_hangs != self._disk_hangs:
             self._disk_hangs = disk_hangs
@@ -773,7 +790,7 @@ class NodeCore:
             self._turn.raft_now.setdefault(node, [])
         self.recovery.reopen(now_ms)
         self._lost_logs.mend()
-        peers = [peer for peer in self.peers if peer in self.connected and peer not in self.barred]
+        peers = self._heartbeat_peers()
         self._lost_logs.announce(peers)
         self._bundles.collect(peers, now_ms, self._turn)
         self.liveness.lacks_code = self._bundles.may_get_more(peers)
@@ -783,6 +800,7 @@ class NodeCore:
         if pacer is not None:
             pacer.wanted.update(self.streams.take_used_nodes())
             pacer.wanted.update(self.routers.connected)  # during a pause, a router would expire and miss new metadata
+            self._compilations.notify_new_neighbors()
         self._outbox.beat(self.liveness.begin_round(peers + sorted(self.routers.connected), now_ms, urgent=urgent, pacer=pacer))
         self.pacer.wanted.clear()
         self.liveness.update_silence_due(self._config.election_timeout_ms)

@@ -85,6 +85,10 @@ class Pacer:
         """Whether the cluster is large enough for pacing."""
         return len(self._peers) + 1 > FULL_RATE_NODES_MAX
 
+    def neighbors(self) -> set[NodeId]:
+        """Return the peers that share a Raft group with this node."""
+        return {node for node in self._peers if self._shared_groups.get(node)}
+
     def unneeded(self) -> set[NodeId]:
         """Return the members of the cluster on which this node does not depend. Only heartbeats to members are paused."""
         return {node for node in self._peers if not self._shared_groups.get(node)} - self.wanted

@@ -8,14 +8,18 @@ import msgspec
 import pytest
 
 from cluster.core import frames, pacing
+from cluster.core.clients import unreachable_leaders
 from cluster.core.config import CoreConfig
 from cluster.core.lanes import Lane
 from cluster.core.liveness import Heartbeat
 from cluster.errors import LeaderOutOfReach
 from cluster.ids import NodeId
 from cluster.session.operations import Kind
+from cluster.shard.messages.ready import CompiledItem, CompileRequest, ReachRequest
+from cluster.shard.system.program import bundle_hash
 from tests.core import moving
 from tests.core.clients.test_unreachable_leaders import refused
+from tests.core.deploy.test_upgrades import SECOND
 from tests.core.world import World
 
 ROUND_MS, ELECTION_MS = CoreConfig().heartbeat_ms, CoreConfig().election_timeout_ms
@@ -26,13 +30,14 @@ SPARE, OTHER = NodeId("n9"), NodeId("n8")
 
 
 class Counting(World):
-    """A world that counts heartbeats by sender and receiver.
+    """A world that counts heartbeats by sender and receiver, and other messages by type and sender.
 
     older: a node whose heartbeats lack the pacing fields.
     """
 
     def __init__(self) -> None:
         self.beats: Counter[tuple[NodeId, NodeId]] = Counter()
+        self.items: Counter[tuple[type, NodeId]] = Counter()
         self.older = ""
         super().__init__(shards=1, registry=True)
 
@@ -45,6 +50,8 @@ class Counting(World):
                     if self.older in (sender, receiver):
                         messages[at] = msgspec.structs.replace(message, relaxed=None, pause_ms=0)
             frame = frames.pack_liveness(messages)
+        elif lane is Lane.RAFT:
+            self.items.update((type(item), sender) for item in frames.unpack_raft(frame))
         return super().send(sender, receiver, lane, frame)
 
     def full_rate(self, name: NodeId) -> set[NodeId]:
@@ -143,3 +150,43 @@ def test_a_probe_is_answered_immediately(world: Counting) -> None:
     core, began_ms = world.nodes[SPARE].core, world.now_ms
     core.probe(OTHER, began_ms)
     world.run_until(lambda: core.liveness.alive_ms(OTHER) >= began_ms, 5)
+
+
+def test_a_new_connection_costs_one_heartbeat(world: Counting) -> None:
+    core = world.nodes[NodeId("n1")].core
+    world.beats.clear()
+    for _ in range(20):
+        core.on_connected(SPARE, world.now_ms)
+        world.run(2)
+    assert 20 <= world.beats[core.node, SPARE] <= 21
+    assert all(world.beats[core.node, peer] <= 1 for peer in core.peers if peer != SPARE)
+    assert core.liveness.list_sent
+
+
+def test_only_neighbors_exchange_compilations(world: Counting) -> None:
+    world.items.clear()
+    world.client("n1").deploy("tally", SECOND)
+    world.run(ROUND_MS)
+    assert {sender for kind, sender in world.items if kind is CompiledItem} == {"n1", "n2", "n3"}
+    core, code = world.nodes[NodeId("n1")].core, bundle_hash(SECOND)
+    assert world.items[CompiledItem, core.node] <= 4
+    compilations = core.programs.compilations
+    compilations.forget_node(NodeId("n2"))
+    compilations.want(code)
+    world.run_until(lambda: not compilations.wanted)
+    assert world.items[CompileRequest, core.node] == 1
+    core.ask_compiled(OTHER, code)
+    moving.move(world, "n3", SPARE)
+    world.run(ROUND_MS)
+    assert {peer for peer in core.peers if compilations.has(peer, code)} == {"n2", "n3", OTHER, SPARE}
+
+
+def test_few_peers_are_asked_about_a_leaderless_shard(world: Counting, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(unreachable_leaders, "NAMED_MAX", 1)
+    for name in ("n1", "n2", "n3"):
+        world.nodes[NodeId(name)].crash()
+    world.run(ELECTION_MS)
+    world.items.clear()
+    world.nodes[SPARE].core.routes.unreachable_leaders.want(moving.SHARD)
+    world.run(1.25 * ELECTION_MS)
+    assert world.items[ReachRequest, SPARE] == 3

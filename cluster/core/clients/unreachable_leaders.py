@@ -8,6 +8,9 @@ leader, so a dead leader is not mistaken for a failed link.
 A node that cannot reach a majority of the cluster gets no such replies. It assumes that the leader, if there is one, is among
 the nodes that it cannot reach.
 
+In a large cluster, every node may need the same leaderless shard. A node therefore queries only the shard's replicas and a few
+other peers, unless one of them unexpectedly fails to reply.
+
 Invariant: a client is redirected only after the leader has been unreachable for an election timeout. No messages are sent while
 all leaders are reachable.
 """
@@ -78,6 +81,8 @@ class UnreachableLeaders:
         self._began_ms = began_ms
         self._wanted: dict[ShardId, None] = {}
         self._missed: dict[ShardId, _Missed] = {}
+        self._awaited: dict[NodeId, float] = {}
+        """The seemingly healthy peers that have not replied to a query, and when they were asked."""
         self._due_ms = _NEVER
         self.busy = False  # `deadline_ms` signals pending work instead
 
@@ -122,15 +127,35 @@ class UnreachableLeaders:
         for shard in asked:
             self._missed.setdefault(shard, _Missed(now_ms))
         if not asked:
+            self._awaited.clear()
             return
         self._due_ms = min(self._due_ms, now_ms + self._patience_ms / 2)
-        self._pacer.wanted.update(self._connected)  # pauses would hide that this node is isolated
         request = ReachRequest(list(asked)[:ASKED_MAX])
-        for node in sorted(self._connected):
+        witnesses = self._choose_witnesses(request.shards, now_ms) if self._pacer.enabled else self._connected
+        self._pacer.wanted.update(witnesses)  # pauses would hide that this node is isolated
+        for node in sorted(witnesses):
             self._turn.send_now(node, request)
+
+    def _choose_witnesses(self, shards: list[ShardId], now_ms: float) -> set[NodeId]:
+        """Choose the peers to query in a large cluster, and start waiting for their replies."""
+        heard = self._heard(now_ms)
+        if any(now_ms >= asked_ms + self._patience_ms / 2 for asked_ms in self._awaited.values()):
+            self._awaited.clear()
+            witnesses = self._connected
+        else:
+            replicas = {place.node for shard in filter(None, map(self._router.map.get, shards)) for place in shard.replicas}
+            # Each node starts after its own name, which spreads both queries and redirected clients.
+            others = sorted(heard - replicas, key=lambda node: (node < self._node, node))
+            witnesses = (replicas & self._connected).union(others[:NAMED_MAX])
+        self._awaited = dict.fromkeys(witnesses & heard, now_ms) | self._awaited
+        return witnesses
 
     def on_item(self, node: NodeId, item: ReachItem, now_ms: float) -> None:
         """Handle a peer's reachability request or reply."""
+        if isinstance(item, ReachReply):
+            self._awaited.pop(node, None)
+            if not item.led:
+                return
         heard = self._heard(now_ms)
         if isinstance(item, ReachRequest):
             led = []

@@ -3,6 +3,8 @@
 A node compiles new code as soon as it learns of the deployment, and notifies its peers. If a leader missed that notification or
 has restarted since, it asks when it needs to know. No messages are sent unless there is a deployment.
 
+In a large cluster, a node notifies and asks only its neighbors: the peers with which it shares a Raft group.
+
 If the code must first be analyzed in the background (see analyses.py), these steps follow when the analysis completes.
 """
 
@@ -30,6 +32,7 @@ class CompilationExchange:
         self._node = context.node
         self._peers = context.peers
         self._connected = context.connected
+        self._pacer = context.pacer
         self._replicas = context.replicas
         self._metadata = context.metadata
         self._programs = context.programs
@@ -42,6 +45,10 @@ class CompilationExchange:
         self._unanalysed: set[bytes] = set()
         """Code that is awaiting analysis, and that must be announced to peers once it is compiled."""
         self._asked: dict[bytes, float] = {}
+        self._askers: dict[bytes, set[NodeId]] = {}
+        """The peers that asked about code before this node could compile it."""
+        self._neighbors: set[NodeId] = set()
+        """The connected neighbors in the latest heartbeat round."""
 
     @property
     def busy(self) -> bool:
@@ -68,6 +75,7 @@ class CompilationExchange:
             self._new = sorted(new.union(self._new))  # deferred: the bundle is written with this turn's batch
             self._known, self._deployments = codes, deployments
             self._unanalysed &= codes
+            self._askers = {code: nodes for code, nodes in self._askers.items() if code in codes}
         self._touch_watched()
 
     def _compile(self, code_hash: bytes) -> bool:
@@ -85,9 +93,21 @@ class CompilationExchange:
         self._compilations.heard(self._node, code_hash, engine)
         if code_hash not in self._compilations.own:
             self._compilations.own.add(code_hash)
-            for peer in sorted(self._connected):
+            interested = self._pacer.neighbors() | self._askers.pop(code_hash, set())
+            for peer in sorted(self._connected & interested if self._pacer.enabled else self._connected):
                 self._turn.send_now(peer, self._report(code_hash))
         return True
+
+    def notify_new_neighbors(self) -> None:
+        """Report all compiled code to new neighbors, so that moving a replica does not delay upgrades."""
+        before, self._neighbors = self._neighbors, self._pacer.neighbors() & self._connected
+        for peer in sorted(self._neighbors - before):
+            for code_hash in sorted(self._compilations.own):
+                self._turn.send_now(peer, self._report(code_hash))
+
+    def ask(self, node: NodeId, code_hash: bytes) -> None:
+        """Ask a peer to report when it has compiled some code."""
+        self._turn.send_now(node, CompileRequest(code_hash))
 
     def _report(self, code_hash: bytes) -> CompiledItem:
         return CompiledItem(code_hash, self._compilations.engines.get(code_hash, ""))
@@ -127,22 +147,27 @@ class CompilationExchange:
             own = self._compile(code_hash)
             if self._compilations.revision != revision:
                 self._touch_watched()
-            unheard = [peer for peer in self._peers if not self._compilations.has(peer, code_hash)]
+            peers = self._pacer.neighbors() if self._pacer.enabled else self._peers
+            unheard = [peer for peer in peers if not self._compilations.has(peer, code_hash)]
             if own and not unheard:
                 self._settle(code_hash)
                 continue
             self._asked[code_hash] = now_ms
             for peer in sorted(self._connected.intersection(unheard)):
-                self._turn.send_now(peer, CompileRequest(code_hash))
+                self.ask(peer, code_hash)
 
     def _settle(self, code_hash: bytes) -> None:
         self._compilations.wanted.pop(code_hash, None)
         self._asked.pop(code_hash, None)
 
     def on_request(self, node: NodeId, item: CompileRequest, now_ms: float) -> None:
-        """Respond to a peer on which a leader is waiting for this code. Code that no space uses is ignored."""
-        if item.code_hash in self._metadata.codes and self._compile(item.code_hash):
+        """Respond to a peer that is waiting for this code. Code that no space uses is ignored."""
+        if item.code_hash not in self._metadata.codes:
+            return
+        if self._compile(item.code_hash):
             self._turn.send_now(node, self._report(item.code_hash))
+        else:
+            self._askers.setdefault(item.code_hash, set()).add(node)
 
     def on_compiled(self, node: NodeId, item: CompiledItem, now_ms: float) -> None:
         """Record that a peer has compiled some code.

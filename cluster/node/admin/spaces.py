@@ -254,12 +254,18 @@ async def wait_until_known(context: AdminContext, version: int, code: bytes = b"
     """
     await context.system_document.wait_for_version(version)
     core = context.core
-    compilations, versions = core.programs.compilations, core.metadata_sync.versions
+    compilations = core.programs.compilations
+    asked: set[str] = set()
     for _ in range(KNOWN_WAIT_MS // KNOWN_POLL_MS):
-        behind = [node for node in core.connected if versions.get(node, 0) < version]
+        behind = [node for node in core.connected if core.metadata_sync.versions.get(node, 0) < version]
         core.pacer.wanted.update(behind)  # heartbeats carry the versions
         if not behind and (not code or all(compilations.has(node, code) for node in (core.node, *core.connected))):
             return
+        if code and core.pacer.enabled:  # only neighbors report without being asked
+            for node in sorted(core.connected.difference(behind, asked)):
+                asked.add(node)
+                core.ask_compiled(node, code)
+                context.loop.wake()
         await asyncio.sleep(KNOWN_POLL_MS / 1000)
 
 
