@@ -20,6 +20,7 @@ Raft and apply:
     transfers.py        exports and imports keep every document and alarm exactly once
     old_history.py      a truncated history stays consistent
     failure_domains.py  no shard needlessly depends on one host or zone
+    shard_growth.py     a growing cluster gets one data shard per node
     kept.py             history and code survive moves, splits and node removals
 
 What clients see:

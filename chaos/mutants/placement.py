@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
+from copy import copy
+
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import DAMAGED_LOGS, FOUR_INITIAL_NODES, LARGE_CLUSTERS, PLACEMENT, WRONG_CLOCKS
+from chaos.mutants.reach import (
+    DAMAGED_LOGS,
+    FOUR_INITIAL_NODES,
+    HOST_MAINTENANCE,
+    LARGE_CLUSTERS,
+    PLACEMENT,
+    SHARD_GROWTH,
+    WRONG_CLOCKS,
+)
 from cluster.core.placement import controller as core_controller
 from cluster.core.placement.reports import PlacementReporter
 from cluster.ids import NodeId
-from cluster.placement import controller, repair
+from cluster.placement import controller, repair, splits
 from cluster.placement.draft import Crowding, Draft
 from cluster.placement.plan import Order
 from cluster.placement.tolerance import Tolerance
@@ -62,6 +72,24 @@ def placement_ignores_hosts(patch: Patch) -> None:
         return original(draft, voters)[0], 0
 
     original = patch.set(Draft, "crowding", crowding)
+
+
+@mutant("replicas on a host under maintenance are rebuilt once it counts as dead", HOST_MAINTENANCE, checker="maintenance")
+def placement_rebuilds_maintained_hosts(patch: Patch) -> None:
+    def maintained(draft: Draft, node: NodeId) -> bool:
+        return bool(original(draft, node)) and not draft.away(node)
+
+    original = patch.set(Draft, "maintained", maintained)
+
+
+@mutant("a shard is split although every node has one", SHARD_GROWTH, checker="shard growth")
+def placement_grows_too_far(patch: Patch) -> None:
+    def order_growth(draft: Draft) -> bool:
+        miscounted = copy(draft)
+        miscounted.targets = (*draft.targets, NodeId(""))
+        return bool(original(miscounted))
+
+    original = patch.set(splits, "order_growth", order_growth)
 
 
 @mutant("leaderships are balanced over nodes whose clocks are wrong", WRONG_CLOCKS)

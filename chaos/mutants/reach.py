@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from chaos.checkers import own_writes
 from chaos.sim import bounds, faults, remains
-from chaos.sim.batch import LARGE, ORDINARY, SCRIPTED, Suite
+from chaos.sim.batch import LARGE, ORDINARY, ROUTINES, SCRIPTED, Suite
 from chaos.sim.days import Story
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
@@ -111,6 +111,8 @@ WRONG_CLOCKS = Reach(
     lambda scenario: scenario.rules is not None and any(isinstance(fault, faults.ClockJump) for fault in scenario.faults),
 )
 LARGE_CLUSTERS = Reach("large clusters", lambda scenario: True, LARGE)
+HOST_MAINTENANCE = Reach("host maintenance", lambda scenario: True, ROUTINES["host-maintenance"])
+SHARD_GROWTH = Reach("shard growth", lambda scenario: True, ROUTINES["shard-growth"])
 FOUR_INITIAL_NODES = Reach("large clusters, four initial nodes", lambda scenario: scenario.limits.nodes == 4, LARGE)
 CLOCKS = Reach("alarms", lambda scenario: any(work.space == "clock" for work in scenario.work))
 LONE_ALARMS = Reach("alarms of unused documents", lambda scenario: any(work.key == "lone0" for work in scenario.work))

@@ -14,7 +14,7 @@ from itertools import islice
 from chaos.sim.coverage import DISASTER_MARKS, MARKS
 from chaos.sim.disasters.draw import draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
-from chaos.sim.large.draw import LARGE_MARKS, draw_large
+from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance
 from chaos.sim.privacy.draw import draw_privacy
 from chaos.sim.privacy.paths import PAIRS
 from chaos.sim.run import Outcome, run
@@ -57,6 +57,11 @@ LARGE = Suite(draw_large, "--large", LARGE_MARKS)
 PRIVACY = Suite(draw_privacy, "--privacy", PAIRS, exhaustive=True)
 SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("episodes",)) for name in EPISODES}
 """The suite of each episode, by its name."""
+ROUTINES = {
+    "host-maintenance": Suite(draw_maintenance, "--episode host-maintenance", ("hosts_maintained",)),
+    "shard-growth": Suite(draw_growth, "--episode shard-growth", ("shards_divided",)),
+}
+"""The episodes that are not disasters."""
 
 
 @dataclass(slots=True)

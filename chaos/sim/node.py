@@ -528,7 +528,8 @@ class SimulatedNode:
     def _run_turn(self) -> None:
         core = self.core
         core.routes.storage_full = self.storage_full or self.no_room
-        core.routes.full_nodes = core.placement.controller.full_nodes()
+        if self.world.scenario.large is None:  # large runs fill no disks, and this visits every node
+            core.routes.full_nodes = core.placement.controller.full_nodes()
         core.set_room(self.no_room, self.clock_ms)
         core.take_entries(0 if self.spares_reserve else ENTRIES_BYTES, self.clock_ms)
         core.short_of_room = bool(self.storage_full or self.no_room)

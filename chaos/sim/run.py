@@ -6,6 +6,7 @@ heal                every fault ends, but data that a disk has lost stays lost
 gateway partition   in some seeds: a gateway cannot reach a leader; its clients must be served elsewhere
 faulty leader       in some seeds: one leader stays faulty; the others must finish all work without it
 converge            within HEAL_MS, every accepted operation completes, viewers catch up, and replicas are equal
+maintenance         in one episode: a host is powered off under maintenance; its replicas must not be rebuilt
 gathering           in some seeds: all clients connect to one gateway; they must be rebalanced
 steering            in the same seeds: pages connect to all gateways; they must be sent to the leader of their room
 overload            in some seeds: clients overload a leader; latency must stay bounded
@@ -51,6 +52,7 @@ from chaos.sim.filled_disks import elect_on_full_disks
 from chaos.sim.gateway_partition import partition_gateway
 from chaos.sim.gathering import gather_clients
 from chaos.sim.guard import AmbientAccess, sealed
+from chaos.sim.large.maintenance import maintain_host
 from chaos.sim.node import SimulatedNode
 from chaos.sim.observer import Observer
 from chaos.sim.older_code import as_of_0_2
@@ -242,6 +244,9 @@ def _run_phases(world: World) -> float:
     if any(isinstance(fault, NoRoom) for fault in scenario.faults):
         elect_on_full_disks(world)
         _converge(world)
+    if scenario.large is not None and scenario.large.maintained:
+        maintain_host(world, scenario.large)
+        _converge(world)
     if scenario.gathering:
         gather_clients(world)
         _converge(world)
@@ -400,7 +405,8 @@ def _converge(world: World, within_ms: float = HEAL_MS) -> None:
     """Run until nothing is unfinished. Raises Violation if that takes too long."""
     world.divergences.touch()
     world.links.watch()
-    if not world.run_until(world.now_ms + within_ms, lambda: not _unfinished(world), 50.0):
+    every_ms = 50.0 if world.scenario.large is None else 250.0  # each check visits all pairs of nodes
+    if not world.run_until(world.now_ms + within_ms, lambda: not _unfinished(world), every_ms):
         raise Violation("liveness", f"{within_ms:.0f} ms after everything was healed: {'; '.join(_unfinished(world)[:4])}")
 
 
@@ -450,13 +456,14 @@ def _misplaced(world: World, leader: ShardReplica) -> list[str]:
     places = dict(leader.raft.configuration.places)
     voters = {places[voter] for voter in leader.raft.configuration.voters}
     found = []
+    some_gone = any(node.gone for node in world.nodes.values())
     for node in world.running():
         holds = leader.id in node.core.replicas
         if holds != (node.name in places.values()):
             found.append(f"{node.name} {'still holds' if holds else 'does not hold'} a replica of shard {leader.id}")
         named = {place.node for place in node.core.router.map.shard(leader.id).replicas}
         has_left = not holds and node.name in named and all(world.nodes[name].up for name in named)
-        if any(other.gone for other in world.nodes.values()) and not has_left:
+        if some_gone and not has_left:
             continue  # its replicas are being replaced, and a map may name a lost node until that is done
         if named != voters:
             found.append(f"{node.name} looks for shard {leader.id} at {sorted(named)}, it is at {sorted(voters)}")

@@ -59,6 +59,7 @@ from chaos.checkers.replicas import Replicas
 from chaos.checkers.routers import Routers
 from chaos.checkers.secrets import Secrets
 from chaos.checkers.sends import Sends
+from chaos.checkers.shard_growth import ShardGrowth
 from chaos.checkers.shelving import Shelving
 from chaos.checkers.tallies import Tallies
 from chaos.checkers.traces import Traces
@@ -372,6 +373,7 @@ class World:
             Newcomers(self),
             Copies(self),
             FailureDomains(self),
+            ShardGrowth(self),
             self.fleet,
             Orphans(self),
             self.routers,

@@ -132,7 +132,7 @@ def sim(
 
 
 def _suite(episode: str, *, disasters: bool, privacy: bool, large: bool) -> Suite:
-    from chaos.sim.batch import DISASTERS, LARGE, ORDINARY, PRIVACY, SCRIPTED
+    from chaos.sim.batch import DISASTERS, LARGE, ORDINARY, PRIVACY, ROUTINES, SCRIPTED
 
     if large and (disasters or episode or privacy):
         raise WrongUsage("--large cannot be combined with another suite", next_step="omit one of the options")
@@ -140,9 +140,10 @@ def _suite(episode: str, *, disasters: bool, privacy: bool, large: bool) -> Suit
         raise WrongUsage("--privacy cannot be combined with --disasters or --episode", next_step="omit one of the options")
     if not episode:
         return LARGE if large else PRIVACY if privacy else DISASTERS if disasters else ORDINARY
-    if episode not in SCRIPTED:
-        raise WrongUsage(f"there is no episode {episode!r}", next_step=f"choose one of {', '.join(sorted(SCRIPTED))}")
-    return SCRIPTED[episode]
+    episodes = SCRIPTED | ROUTINES
+    if episode not in episodes:
+        raise WrongUsage(f"there is no episode {episode!r}", next_step=f"choose one of {', '.join(sorted(episodes))}")
+    return episodes[episode]
 
 
 def _one(seed: int, suite: Suite) -> Exit:

@@ -17,6 +17,7 @@ from chaos.sim.network import SILENCE_MS
 from chaos.sim.randomness import Streams
 from chaos.sim.scenario import LEASE_DRIFT, LEASES, PATIENT_MS, Limits, Scenario, draw_limits, node_names, resized
 from chaos.sim.workload import Workload
+from cluster.core import old_history
 from cluster.core.config import HEARTBEATS_MIN_PATIENT
 from cluster.core.files import reconciler
 from cluster.core.snapshot.sender import CHUNK_BYTES
@@ -29,6 +30,7 @@ NODES: Final = (25, 25, 25, 25, 26, 26, 27, 28, 30, 32, 38, 50)
 """Most seeds have few nodes, because the number of connections is quadratic."""
 HEARTBEAT_MS: Final = 500.0
 LASTS_MS: Final = 9_000.0
+SMALL_LASTS_MS: Final = 2_500.0
 GROWTH_MS: Final = 300.0
 """Most nodes ask to join within this time."""
 FAULTS_MS: Final = (1_000.0, 3_000.0)
@@ -36,6 +38,7 @@ FAULTS_MS: Final = (1_000.0, 3_000.0)
 BOUNDS: Final = (
     Bound("core.placement.agent", "INTERVAL_MS", 200.0),
     Bound("core.files.reconciler", "LOOK_MS", reconciler.LOOK_MS),  # these runs have no files to scan for
+    Bound("core.old_history", "EVERY_MS", old_history.EVERY_MS),  # and their history does not expire
 )
 
 
@@ -65,6 +68,31 @@ def draw_large(seed: int) -> Scenario:
         bounds=BOUNDS,
         large=LargePlan(members, rules, LASTS_MS),
     )
+
+
+def draw_growth(seed: int) -> Scenario:
+    """Draw a small cluster whose shards are split as nodes join, while the controller crashes."""
+    scenario, plan = _small(seed)
+    start_ms = round(Streams(seed).named("large/growth").uniform(0.0, SMALL_LASTS_MS - 100.0))
+    crash = LeaderCrash(start_ms, SMALL_LASTS_MS, SYSTEM_SHARD, "anywhere", 1.0)
+    return replace(scenario, faults=(crash,), large=replace(plan, rules=replace(plan.rules, shard_per_node=True)))
+
+
+def draw_maintenance(seed: int) -> Scenario:
+    """Draw a small cluster in which one host goes through maintenance."""
+    scenario, plan = _small(seed)
+    host = Streams(seed).named("large/maintenance").choice(plan.members).host
+    return replace(scenario, large=replace(plan, maintained=host))
+
+
+def _small(seed: int) -> tuple[Scenario, LargePlan]:
+    """A short run without faults that grows from three nodes to six, on four hosts."""
+    drawn = draw_large(seed)
+    assert drawn.large is not None
+    members = tuple(Member(name, "z", f"h{at % 4}", 0.0 if at >= 3 else None) for at, name in enumerate(node_names(6)))
+    limits = replace(resized(drawn.limits, 3), shards=3, operation_timeout_ms=PATIENT_MS)
+    work = tuple(each for each in drawn.work if each.at_ms < SMALL_LASTS_MS)
+    return replace(drawn, limits=limits, faults=(), work=work), LargePlan(members, drawn.large.rules, SMALL_LASTS_MS)
 
 
 def _limits(streams: Streams, clients: int, nodes: int, shards: int) -> Limits:

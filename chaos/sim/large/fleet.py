@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 DIAL_TICK_MS: Final = 500.0
-"""Connections are opened in batches, because every turn with a new connection costs a round of heartbeats."""
+"""Connections are opened in batches, because a turn for each connection and frequent retries would dominate the run."""
 
 
 class Fleet(Observer):

@@ -30,8 +30,10 @@ class LargePlan:
     """The nodes of a large cluster, and the rules of its placement controller.
 
     lasts_ms: the duration of joins, faults and client operations.
+    maintained: the host that goes through maintenance afterwards, if any.
     """
 
     members: tuple[Member, ...]
     rules: PlacementRules
     lasts_ms: float
+    maintained: str = ""

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from chaos.mutants.hunt import MUTANTS
+from chaos.sim.batch import ROUTINES
 from chaos.sim.large.draw import draw_large
 from chaos.sim.large.plan import Member
 from chaos.sim.run import run
@@ -44,3 +45,20 @@ def test_nodes_join_and_receive_replicas() -> None:
 def test_a_system_shard_that_depends_on_one_host_is_detected() -> None:
     with MUTANTS["placement_keeps_four_voters"].planted():
         assert run(miniature(4)).checker == "failure domains"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("episode", "mutant", "checker"),
+    [
+        ("host-maintenance", "placement_rebuilds_maintained_hosts", "maintenance"),
+        ("shard-growth", "placement_grows_too_far", "shard growth"),
+    ],
+)
+def test_an_episode_passes_and_detects_its_mutant(episode: str, mutant: str, checker: str) -> None:
+    suite = ROUTINES[episode]
+    outcome = run(suite.draw(0))
+    assert not outcome.violation
+    assert outcome.marks.keys() >= set(suite.marks)
+    with MUTANTS[mutant].planted():
+        assert run(suite.draw(0)).checker == checker
