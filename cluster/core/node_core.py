@@ -432,7 +432,7 @@ class NodeCore:
             self.routers.connected.add(node)
             self.liveness.connected(node, now_ms)
             self._turn.send_now(node, ResetItem())
-            self._heartbeats.due_ms = min(self._heartbeats.due_ms, now_ms)
+            self._heartbeats.greet(now_ms)
             return
         self.connected.add(node)
         self.liveness.connected(node, now_ms)
