@@ -60,7 +60,10 @@ async def prepare_space(admin: Admin, space: str, text: TextIO, summary: Summary
         empty = await _is_empty(admin, space)
         shown = await insist(admin, "GetSpace", space=space)
         present, configured = [each.code for each in timeline_of(shown)], set(shown.settings)
-    except UnknownSpace:
+    except UnknownSpace as error:
+        if error.details.get("deleted"):
+            why = f"space {space} was deleted, and its name cannot be reused"
+            raise Refused(why, next_step="import under another name", reason=error.reason) from None
         empty, present, configured = True, [], set()
     if not empty or present != [each.code for each in wanted[: len(present)]]:
         if not summary.used <= set(present):

@@ -9,8 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.command_errors import WrongUsage
+from cluster.command_errors import Refused, WrongUsage
 from cluster.documents.deploy.bundle import code_hash, from_source
+from cluster.shard.model.metadata_cache import space_deleted
 from cluster.transfer import state_json
 from cluster.transfer.calls import Problem, Report
 from cluster.transfer.export_file import is_export, verify
@@ -118,3 +119,13 @@ def test_an_export_that_is_cut_or_lacks_any_line_is_refused() -> None:
 def test_the_json_form_of_a_state_is_lossless(value: object) -> None:
     state = msgspec.msgpack.encode({"field": value})
     assert state_json.decode(state_json.encode(state)) == state
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+async def test_an_export_cannot_be_imported_under_a_deleted_name(dry_run: bool) -> None:
+    async def admin(method: str, **fields: Any) -> Any:
+        raise space_deleted("customer")
+
+    text = as_text(io.BytesIO(SAMPLE.read_bytes()), "", lambda note: None)
+    with pytest.raises(Refused, match="space customer was deleted, and its name cannot be reused"):
+        await import_export(admin, "customer", text, verify(text), Report(lambda problem: None), dry_run=dry_run)
