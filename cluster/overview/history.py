@@ -171,7 +171,8 @@ async def exported_from(
         begun = decode_record(record)
         commands = [each for each in commands if not _reached(each.position, begun)]
         names |= {begun.code_hash} if begun.alive else set()
-    whole = whole and bool(commands) and commands[0].position.epoch == 1 and begins(commands[0])
+    # After a purge or recovery, new documents start above epoch 1. Releases before 0.4 do not set `starts_chain`.
+    whole = whole and bool(commands) and (commands[0].starts_chain or commands[0].position.epoch == 1) and begins(commands[0])
     bundles = {name: (await ask("GetBundle", code_hash=name)).bundle for name in names}
     return export_of(target, commands, bundles, inspected, whole=whole, record=record)
 

@@ -4125,6 +4125,7 @@ class HistoryCommand(_message.Message):
     STEPS_MAX_FIELD_NUMBER: _builtins.int
     STATE_BYTES_MAX_FIELD_NUMBER: _builtins.int
     ASKS_BYTES_MAX_FIELD_NUMBER: _builtins.int
+    STARTS_CHAIN_FIELD_NUMBER: _builtins.int
     kind: Global___CommandKind.ValueType
     """The kind of command."""
     sender: _builtins.str
@@ -4153,6 +4154,8 @@ class HistoryCommand(_message.Message):
     """The space's limit on state size when the command ran, or 0 for the default."""
     asks_bytes_max: _builtins.int
     """The space's limit on the size of asks when the command ran, or 0 for the default."""
+    starts_chain: _builtins.bool
+    """Whether the document's hash chain starts with this command, because it is the document's first or an erasure."""
     @_builtins.property
     def position(self) -> _documents_pb2.Position:
         """The position of the command."""
@@ -4174,10 +4177,11 @@ class HistoryCommand(_message.Message):
         steps_max: _builtins.int = ...,
         state_bytes_max: _builtins.int = ...,
         asks_bytes_max: _builtins.int = ...,
+        starts_chain: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "asks_bytes_max", b"asks_bytes_max", "chain", b"chain", "channel", b"channel", "code", b"code", "code_hash", b"code_hash", "kind", b"kind", "payload", b"payload", "position", b"position", "seed", b"seed", "sender", b"sender", "state_bytes_max", b"state_bytes_max", "steps_max", b"steps_max", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "asks_bytes_max", b"asks_bytes_max", "chain", b"chain", "channel", b"channel", "code", b"code", "code_hash", b"code_hash", "kind", b"kind", "payload", b"payload", "position", b"position", "seed", b"seed", "sender", b"sender", "starts_chain", b"starts_chain", "state_bytes_max", b"state_bytes_max", "steps_max", b"steps_max", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -38,7 +38,7 @@ from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.apply.forks import ForkOrder, deployed_code
 from cluster.shard.apply.thaws import ThawOrder
-from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.document import NO_CHAIN_MARK, LiveDocument
 from cluster.shard.model.entries import RULES, CommandKind, HistoryRow, command_seed, decode_row, is_cut
 from cluster.shard.persistence.old_history import first_record
 from cluster.shard.replica import ShardReplica
@@ -171,6 +171,7 @@ def _history_rows(epoch: int, first: int, row: HistoryRow, start: int, end: int)
             "answer": row.answers[place],
             "code_hash": command.code_hash,
             "seed": command_seed(row.seed, row.offsets[place]),
+            "starts_chain": not place and row.before == NO_CHAIN_MARK,
             **({} if row.limits is None else msgspec.structs.asdict(row.limits)),
         }
         for place, command in enumerate(row.commands[skipped : max(end - first, 0)], skipped)

@@ -64,7 +64,7 @@ ADDED: Final = {
     "ListSpaces": {"exposures": 3},
     "GetUsage": {"steps_read": 2},
     "EraseDocument": {"archive_keeps_versions": 2, "key_clear_ms": 3},
-    "ReadHistory": {"commands.asks_bytes_max": 2},
+    "ReadHistory": {"commands.asks_bytes_max": 2, "commands.starts_chain": 3},
     "ListAccess": {"authorities.client_id": 2, "authorities.reach": 2, "grants.authority": 2},
     "ListDivergences": {"divergences.next_epoch": 3},
     "ListRecoveries": {"recoveries.shards.line": 3, "recoveries.shards.vacated": 3, "recoveries.shards.cessions": 3},

@@ -43,6 +43,7 @@ STUB_FORMAT = 2
 """The format of a stub, which is what remains of a cold document's checkpoint (`cluster.shard.apply.shelving`)."""
 CHAIN_BYTES = 32
 NO_CHAIN = bytes(CHAIN_BYTES)
+NO_CHAIN_MARK = NO_CHAIN[:CHAIN_MARK_BYTES]
 DOCUMENT_MEMORY_BYTES = 3_072
 """The memory used by the smallest document, as measured by tests/shard/persistence/test_cache.py.
 

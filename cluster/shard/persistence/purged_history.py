@@ -6,17 +6,13 @@ a purge leaves no row that would reveal this, so the replica compares its histor
 
 from __future__ import annotations
 
-from typing import Final
-
 from cluster.ids import DocumentId
-from cluster.shard.model.document import NO_CHAIN
-from cluster.shard.model.entries import CHAIN_MARK_BYTES, decode_row, row_index
+from cluster.shard.model.document import NO_CHAIN_MARK
+from cluster.shard.model.entries import decode_row, row_index
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.storage.engine import Batch
 from cluster.storage.history import HistoryStore
 from cluster.storage.keys import INDEX_MAX
-
-_NO_MARK: Final = NO_CHAIN[:CHAIN_MARK_BYTES]
 
 
 def drop_purged(cache: DocumentCache, history: HistoryStore, document: DocumentId, batch: Batch) -> None:
@@ -35,7 +31,7 @@ def drop_purged(cache: DocumentCache, history: HistoryStore, document: DocumentI
         return
     # The key may have been reused. The newest row that starts a hash chain then separates the two documents.
     firsts = [row for epoch in epochs for row in history.between(document, (epoch, 0), (epoch, INDEX_MAX), 1)]
-    began = max([row_index(row.body) for row in firsts if decode_row(row.body).before == _NO_MARK], default=0)
+    began = max([row_index(row.body) for row in firsts if decode_row(row.body).before == NO_CHAIN_MARK], default=0)
     for row in firsts:
         if row_index(row.body) < began:
             history.delete_epoch(batch, document, row.epoch)
