@@ -68,6 +68,8 @@ class Proposer:
         yield from self._await_applied()  # earlier entries may create documents, but later ones cannot
         after = b""
         while self._leads and (first := replica.stored.read(replica.cache.generation, after, 1)):
+            if deleted is not replica.metadata.deleted:
+                return  # a recovery may have brought a space back
             space = keys.document_of(first[0][0]).space
             if space not in deleted and space != ACCOUNTS:
                 after = keys.after_prefix(keys.record_name(DocumentId(space, "")))
@@ -148,8 +150,8 @@ class Sweeper:
         """Delete the histories of purged documents. `on_freed` is called when a deleted space has left the replica."""
         replica, cache = self._replica, self._replica.cache
         for space in cache.purged.unswept:
-            floor = cache.purged.floors[space]
-            if not floor.deleted:
+            through = cache.purged.through
+            if not cache.floor(space).deleted or self._is_in_use(space):
                 yield from self._sweep_documents(space)
             elif holds_documents(replica, space):
                 continue  # more purges will follow
@@ -158,7 +160,7 @@ class Sweeper:
                 on_freed()
             if self._is_overtaken:
                 return
-            if cache.purged.floors[space].deleted == floor.deleted:
+            if cache.purged.through == through or not cache.floor(space).deleted:  # otherwise more history may be left
                 unswept = tuple(each for each in cache.purged.unswept if each != space)
                 cache.note_purged(replace(cache.purged, unswept=unswept), self._turn.batch)
             yield PAUSE_MS
@@ -178,6 +180,12 @@ class Sweeper:
     def _is_overtaken(self) -> bool:
         """Whether more history is arriving, after which the sweep must start over."""
         return self._replica.cache.generation != self._generation or self._replica.stored.expects_history
+
+    def _is_in_use(self, space: str) -> bool:
+        """Whether a recovery may have lost a space's deletion, so that this shard or its child still needs some histories."""
+        replica = self._replica
+        is_deployed = replica.metadata.find_space(space) is not None
+        return is_deployed and (replica.stored.leaving is not None or holds_documents(replica, space))
 
     def _next_history(self, after: DocumentId) -> DocumentId | None:
         found = self._replica.stored.history.next_document(after)

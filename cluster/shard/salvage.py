@@ -26,6 +26,7 @@ from cluster.shard.isolations import Isolations
 from cluster.shard.model.document import CheckpointHead, decode_head
 from cluster.shard.model.entries import SPLIT_MARK, SplitEntry, decode_entry, decode_split
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
+from cluster.shard.persistence.cache import read_purged
 from cluster.shard.persistence.snapshot import Lacking, ShardMetadata
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Engine
@@ -73,6 +74,7 @@ class Salvage:
         self.records = records = RecordStore(engine, shard)
         Isolations(records, log)  # raises if this metadata is corrupt, because the replica could not be opened
         Amnesia(records, 0)
+        read_purged(records)
         if damage := records.transfer_note(keys.SHARD_DAMAGED):
             raise StorageDamaged(damage.decode(errors="replace"), shard=shard)
         self._metadata = msgspec.msgpack.decode(records.metadata() or b"\x90", type=ShardMetadata)

@@ -60,6 +60,6 @@ def isolate(live: LiveDocument, epoch: int) -> Outcome:
 
 
 def _enter(live: LiveDocument, epoch: int) -> None:
-    live.epoch = max(live.epoch + 1, epoch)
+    live.epoch = max(live.epoch + 1, live.purged_epoch + 1, epoch)  # the floor is not part of the checkpoint
     live.upgraded_index = 0
     live.clear_ring()

@@ -3,18 +3,38 @@
 from __future__ import annotations
 
 import base64
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, cast
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
+from cluster.access import Grant, Role
 from cluster.core.config import CoreConfig
+from cluster.documents.deploy.bundle import from_source
+from cluster.gateway.admin import from_dict, to_dict
 from cluster.ids import DocumentId, ShardId
+from cluster.node.admin import documents
+from cluster.node.admin.context import EpochsRead
+from cluster.overview.history import exported_from
+from cluster.replay.verify import replay
 from cluster.session.identity import new_identity
 from cluster.session.operations import Kind
-from cluster.shard import purging
+from cluster.shard import divergence, purging
+from cluster.shard.apply import aborts, purges
+from cluster.shard.halted import discard_if_overruled
+from cluster.shard.model.document import LiveDocument, decode_record
+from cluster.shard.model.entries import Isolation
+from cluster.shard.model.floors import Floor, PurgeNote
+from cluster.shard.model.usage import ACCOUNTS
+from cluster.shard.salvage import Unsalvageable, read_salvage
+from cluster.shard.system import deletions
 from cluster.shardmap.hashing import key_hash
-from cluster.storage.engine import Family
+from cluster.storage.engine import Batch, Family
+from cluster.storage.keys import SHARD_PURGED
+from cluster.v1 import admin_pb2
+from tests.core.archiving.test_history import at_once
 from tests.core.clients import test_feeds as feeds
 from tests.core.replicas.test_splits import divided
 from tests.core.tally import BUNDLE
@@ -186,3 +206,105 @@ def test_a_deleted_space_leaves_nothing(interrupted: bool, monkeypatch: pytest.M
 def test_nothing_is_purged_while_older_nodes_may_join() -> None:
     _, client = tallies()
     assert "finish-upgrade" in failure_of(client.decide("delete_space", space="tally")).message
+
+
+def test_a_deleted_space_loses_its_account_and_no_other() -> None:
+    world, client = started(CoreConfig())
+    client.deploy(ACCOUNTS, BUNDLE)
+    for space in ("tally", "tally2"):
+        client.result(Kind.CREATE, space, space=ACCOUNTS)
+    world.tell_system("delete_space", {"space": "tally"})
+    replica, account = client.node.core.replicas[SHARD], DocumentId(ACCOUNTS, "tally")
+    world.run_until(lambda: replica.cache.stored(account) is None and not replica.cache.purged.unswept)
+    assert not replica.stored.history.epochs(account)
+    assert replica.stored.history.epochs(DocumentId(ACCOUNTS, "tally2")) == [1]
+    client.result(Kind.READ, "tally2", space=ACCOUNTS)
+
+
+def test_a_deleted_space_loses_its_owners_and_no_other_grant() -> None:
+    metadata = started()[1].node.core.metadata.current
+    kept = (Grant("ann@acme", Role.OWNER, "tally2"), Grant("ann@acme", Role.DELEGATE, "tally"))
+    access = replace(metadata.access, grants=(Grant("ann@acme", Role.OWNER, "tally"), *kept))
+    assert deletions.decide(deletions.DeleteSpace("tally"), replace(metadata, access=access), "", 0).access.grants == kept
+
+
+def test_the_isolation_of_a_purged_documents_command_discards_no_replica() -> None:
+    """Apply reaches such an isolation during replay, or if the purge was logged first."""
+    world, client = started()
+    client.create(KEY)
+    replica = client.node.core.replicas[SHARD]
+    isolation = Isolation(replica.applied, 0, "tally", KEY, "hangs", (0, 0), 10_001)
+    erase(client)
+    await_purge(world)
+    discard_if_overruled(replica, isolation, client.node.core._turn)
+    assert not replica.health.damaged
+
+
+def test_an_isolated_creation_stores_an_epoch_above_the_floor() -> None:
+    cached = LiveDocument(DocumentId("tally", KEY))
+    purges.start_from_floor(cached, {"tally": Floor(20_000)})
+    aborts.isolate(cached, 10_001)
+    assert LiveDocument.load(cached.id, cached.record(), None).next_epoch == cached.next_epoch == 20_002
+
+
+def test_a_late_repair_does_not_bring_back_a_purged_document() -> None:
+    world, client = started()
+    client.create(KEY)
+    replica, document = client.node.core.replicas[SHARD], DocumentId("tally", KEY)
+    verdict = SimpleNamespace(divergence=document, record=replica.cache.record(document), history=[], later_history=[])
+    settled = replica.applied
+    erase(client)
+    await_purge(world)
+    assert divergence.take_over(replica, cast(Any, verdict), settled, client.node.core._turn) is None
+
+
+def test_a_purge_stops_when_a_recovery_has_lost_the_deletion() -> None:
+    world, client = started(CoreConfig())
+    proposer = purging.Proposer(client.node.core.replicas[SHARD], client.node.core._turn, lambda: world.now_ms)
+    for _ in proposer.purge_spaces(frozenset({"tally"})):
+        client.result(Kind.SEND, "other", "add", {"amount": 1})
+
+
+def test_a_space_whose_deletion_was_lost_keeps_only_the_histories_of_its_documents() -> None:
+    world, client = started(CoreConfig())
+    client.create(KEY)
+    replica, batch = client.node.core.replicas[SHARD], Batch()
+    replica.cache.purge(DocumentId("tally", KEY), replica.applied, batch)
+    replica.cache.note_purged(PurgeNote({"tally": Floor(1, deleted=True)}, replica.applied, ("tally",)), batch)
+    client.node.engine.write(batch)
+    world.run_until(lambda: not replica.cache.purged.unswept)
+    assert [replica.stored.history.epochs(DocumentId("tally", key)) for key in (KEY, "other")] == [[], [1]]
+
+
+def test_a_replica_with_a_corrupt_record_of_purges_is_not_offered_for_salvage() -> None:
+    node, batch = started()[1].node, Batch()
+    replica = node.core.replicas[SHARD]
+    replica.cache.records.put_transfer_note(batch, SHARD_PURGED, b"\xc1")
+    node.engine.write(batch)
+    assert isinstance(read_salvage(node.engine, SHARD, replica.raft.configuration), Unsalvageable)
+
+
+@pytest.mark.parametrize("kind", [Kind.CREATE, Kind.IMPORT])
+async def test_a_document_that_starts_above_a_floor_is_verified_by_replay(kind: Kind) -> None:
+    world, client = feeds.started(shards=1, core=QUICK)
+    bundle = from_source("from moot import Document, anyone\nclass Note(Document):\n    gate = anyone\n    size: int = 0\n")
+    client.deploy("note", bundle.encode())
+    client.result(Kind.CREATE, KEY, space="note")
+    node = world.leader_of(SHARD)
+    record = decode_record(node.core.replicas[SHARD].cache.get("note", KEY).record())
+    erase(client, space="note")
+    await_purge(world)
+    order = {"index": 7, "code": record.code_hash.hex(), "state": record.state} if kind is Kind.IMPORT else None
+    assert client.insist(kind, KEY, "", order, space="note").epoch == 2
+    code = SimpleNamespace(run_long=at_once)
+    context: Any = SimpleNamespace(core=node.core, engine=node.engine, code=code, histories=EpochsRead())
+
+    async def ask(method: str, **fields: Any) -> Any:
+        if method == "GetBundle":
+            return admin_pb2.GetBundleResponse(bundle=bundle.encode())
+        serve = documents.read_history if method == "ReadHistory" else documents.inspect_document
+        request = to_dict(getattr(admin_pb2, f"{method}Request")(**fields))
+        return from_dict(getattr(admin_pb2, f"{method}Response"), await serve(context, request))
+
+    verdict = replay(await exported_from(ask, DocumentId("note", KEY)))
+    assert (verdict.differences, verdict.chain) == ([], "verified")
