@@ -34,7 +34,7 @@ Privacy = Annotated[
 ]
 Large = Annotated[bool, typer.Option("--large", help="Run the large suite, in which 25 to 50 nodes lose hosts and zones.")]
 Episode = Annotated[
-    str, typer.Option("--episode", help="Scripted disaster to run, such as lost-code. Seeds vary its timing.", metavar="NAME")
+    str, typer.Option("--episode", help="Scripted episode to run, such as lost-code. Seeds vary its timing.", metavar="NAME")
 ]
 
 
@@ -70,7 +70,7 @@ def sim(
 
     With --disasters, a majority or the whole cluster is destroyed, a command halts replicas, or the archive is replaced. A
     simulated operator follows the advice of `moot status`, and no recovery command may lose more data than it announces.
-    --episode runs one short, scripted disaster instead of random ones.
+    --episode runs one short, scripted disaster or maintenance task.
 
     With --privacy, each seed runs twice with different hidden values, and a viewer must receive identical bytes. Together, the
     seeds must cover every scripted action in every circumstance of the viewer, such as watching live, being out of flow-control

@@ -184,7 +184,7 @@ class LocalCluster:
         ConfigurationInvalid for invalid settings.
         """
         if not 1 <= nodes <= nodes_max:
-            raise InvalidRequest(f"a local cluster must have 1 to {nodes_max} nodes, not {nodes}")
+            raise InvalidRequest(f"the number of nodes in a local cluster must be 1 to {nodes_max}, not {nodes}")
         if (folder / "cluster.json").exists():
             raise ClusterExists(f"{folder} already holds a cluster")
         ports = choose_ports(nodes, PORTS_PER_NODE + http, near)

@@ -28,6 +28,7 @@ LARGE_MARKS: Final = ("nodes_joined", "placement_evens_out", "placement_inherite
 """The rare events that these seeds should reach."""
 NODES: Final = (25, 25, 25, 25, 26, 26, 27, 28, 30, 32, 38, 50)
 """Most seeds have few nodes, because the number of connections is quadratic."""
+ROUTERS: Final = (0, 0, 1, 2)
 HEARTBEAT_MS: Final = 500.0
 LASTS_MS: Final = 9_000.0
 SMALL_LASTS_MS: Final = 2_500.0
@@ -64,6 +65,7 @@ def draw_large(seed: int) -> Scenario:
         clients,
         tuple(sorted(_faults(streams.named("large/faults"), members), key=lambda fault: fault.start_ms)),
         tuple(replace(each, at_ms=each.at_ms * LASTS_MS / SAFETY_MS) for each in work),
+        routers=streams.named("large/routers").choice(ROUTERS),
         sites=False,
         bounds=BOUNDS,
         large=LargePlan(members, rules, LASTS_MS),

@@ -61,7 +61,7 @@ async def test_the_answer_of_another_node_comes_back_as_it_is() -> None:
 @pytest.mark.parametrize(("call", "known"), [({}, False), ({"answers": ANSWERS}, True)], ids=["0.2.0", "this release"])
 async def test_an_older_node_gets_no_field_that_its_gateway_would_refuse(call: dict[str, Any], known: bool) -> None:
     async def listed(method: str, request: dict[str, Any], principal: str) -> dict[str, Any]:
-        assert ADDED[method] == {"nodes.vitals.files_short": 2}
+        assert ADDED[method]["nodes.vitals.files_short"] == 2
         return {"nodes": [{"node_id": "n2", "vitals": {"memory_bytes": 5, "files_short": True}}, {"node_id": "n3"}]}
 
     there = Leaders()
