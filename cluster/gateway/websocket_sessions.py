@@ -108,7 +108,7 @@ def limits_of_browsers(limits: Limits) -> Limits:
 def staying(event: Reply | Delta) -> Reply | Delta:
     """Remove the list of other gateways from an event's failure, for a client that cannot fail over."""
     failure = event.failure
-    if failure is None or "gateways" not in failure.details:
+    if failure is None or not failure.details.get("gateways"):  # a router's empty list asks any client to reconnect
         return event
     details = {name: value for name, value in failure.details.items() if name != "gateways"}
     return msgspec.structs.replace(event, failure=msgspec.structs.replace(failure, details=details))

@@ -70,6 +70,15 @@ async def test_a_client_moves_to_a_gateway_that_the_cluster_names_and_loses_noth
         assert watch.view == {"count": 50, "last": 49}
 
 
+async def test_a_client_leaves_a_router_that_names_no_gateway() -> None:
+    async with nodes(2) as (backends, addresses), connect(*addresses, principal=ALICE, settings=QUICK) as client:
+        await client.create("text", "a")
+        first = addresses.index(client.address)
+        backends[first].away["a"] = ""
+        assert (await client.send("text", "a", "echo", b"1")).position.index == 2
+        assert client.address == addresses[1 - first]
+
+
 async def test_a_client_stays_if_the_named_gateways_cannot_be_reached() -> None:
     """The cluster may name addresses of a network that the client is not in."""
     async with nodes(1) as (backends, addresses), connect(addresses[0], principal=ALICE, settings=QUICK) as client:

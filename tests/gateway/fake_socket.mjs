@@ -1,7 +1,8 @@
 // A server that says what a test wants. `operations` has the newest operation of each kind that the client has sent, with its id.
 export const sockets = [];
 globalThis.WebSocket = class {
-  constructor() {
+  constructor(url) {
+    this.url = url;
     this.operations = {};
     sockets.push(this);
     queueMicrotask(() => this.onopen());

@@ -622,6 +622,10 @@ def test_a_hidden_page_that_waits_for_an_answer_connects_again() -> None:
     assert _told("hidden_read.mjs") == {"count": 1}
 
 
+def test_a_page_leaves_a_router_that_names_no_gateway() -> None:
+    assert _told("partitioned_router.mjs") == ["ws://routers.example/-/session"] * 2
+
+
 def test_a_page_is_told_why_a_login_has_failed_and_can_try_again() -> None:
     told = _told("failed_logins.mjs", client=STATIC / "moot" / "moot.js")  # only nodes serve login.js beside the built client
     causes = {

@@ -394,10 +394,12 @@ export class Client {
     else link.timer = setTimeout(() => this.listen(link), ANSWER_MS);
   }
 
-  /** Another gateway reaches the leader that this one does not reach. */
-  move({ details = {} }) {
+  /** Another gateway reaches the leader that this one does not reach. A router names none, so the page dials its next address,
+   * which may be the same load balancer. */
+  move({ details: { gateways } = {} }) {
     const here = this.link?.url;
-    const [there] = this.gateways.openTo(this.addresses(details.gateways?.split(",") ?? []), here, now());
+    const named = gateways === "" ? this.gateways.order : this.addresses(gateways?.split(",") ?? []);
+    const [there] = this.gateways.openTo(named, gateways && here, now());
     if (!here || !there || this.next) return;
     this.gateways.avoid(here, now());
     this.gateways.prefer(there);
