@@ -217,7 +217,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         aside=node_metadata.aside(around.engine),
         open_held=open_held,
         blank=node_metadata.is_blank(around.engine),
-        bundles=BundleFetch(bundles, metadata, programs),
+        bundles=BundleFetch(bundles, metadata, programs, keeps_old=not is_router(around.node)),
         transfers=_transfers(around.core, metadata, liveness, now_ms),
         barred=barred,
         agreed=node_metadata.agreed(around.engine),

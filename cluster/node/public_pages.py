@@ -38,13 +38,7 @@ class PublicPages:
         known = self._metadata.find_space(space)
         if known is None or self._metadata.current.bundle_format < SINCE_FORMAT:
             return False
-        for deployment in reversed(known.walked):
-            if not deployment.withdrawn:
-                if self._has_option(deployment.code_hash):
-                    return True
-                if deployment.plan.everybody:
-                    break
-        return False
+        return any(map(self._has_option, known.served_codes))
 
     def _has_option(self, code_hash: bytes) -> bool:
         found = self._known.get(code_hash)

@@ -166,6 +166,7 @@ class Introduction(msgspec.Struct, frozen=True, array_like=True, tag=3):
         process is using its name. A router sets it to fetch the metadata without attaching.
     secrets: the version number of the node's cluster secrets. If the secrets have been rotated since that version, the response
         carries the latest secrets.
+    metadata_version: the version of a router's cluster metadata. A member that attaches the router sends any newer one.
     """
 
     version_min: int
@@ -186,6 +187,7 @@ class Introduction(msgspec.Struct, frozen=True, array_like=True, tag=3):
     client_address: str = ""
     starting: bool = False
     secrets: int = 0
+    metadata_version: int = 0
 
 
 class AuthorityRequest(msgspec.Struct, frozen=True, array_like=True, tag=4):

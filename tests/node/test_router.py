@@ -116,6 +116,45 @@ async def test_a_router_serves_documents_and_leaves_no_trace(tmp_path: Path) -> 
         assert (holder_of(node, {router.node}), node.core.metadata.current.nodes) == ("", nodes)
 
 
+async def test_a_router_catches_up_as_it_attaches_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first heartbeat reopens its watches, so it must already know which tokens were revoked in its absence."""
+    async with (
+        a_cluster(tmp_path) as (node, join),
+        connect(f"127.0.0.1:{node.config.client_port}", principal="o@x") as operator,
+        a_router(join) as (router, _),
+    ):
+        behind: list[int] = []
+        await comes(lambda: router.node in node.core.routers.connected)
+        with monkeypatch.context() as outage:
+            outage.setattr(node.network.router_server, "_routers_max", 0)
+            node.core.forget_router(router.node)
+            await comes(lambda: not router.core.connected)
+            await operator.admin("DeploySpace", space="counter", files=COUNTER)
+            missed, known = node.core.metadata.current.version, router.core.metadata
+            monkeypatch.setattr(router.core.metadata_sync, "heard", lambda *_: behind.append(missed - known.current.version))
+        await comes(lambda: bool(behind))
+        assert behind[0] <= 0
+
+
+async def test_a_router_fetches_only_the_code_that_is_served(tmp_path: Path) -> None:
+    async with (
+        a_cluster(tmp_path) as (node, join),
+        connect(f"127.0.0.1:{node.config.client_port}", principal="o@x") as operator,
+    ):
+
+        async def deploy(number: int) -> bytes:
+            content = example("counter").read_bytes() + b"# %d\n" % number
+            await operator.admin("DeploySpace", space="counter", files=[{"path": "counter.py", "content": content}])
+            return node.core.metadata.current.spaces[0].code_hash
+
+        replaced, current = await deploy(1), await deploy(2)
+        async with a_router(join) as (router, _):
+            await comes(lambda: router.core.bundle(current) is not None)
+            latest = await deploy(3)
+            await comes(lambda: router.core.bundle(latest) is not None)
+            assert router.core.bundle(replaced) is None
+
+
 async def test_a_secure_router_follows_new_keys_until_its_credential_is_revoked(tmp_path: Path) -> None:
     async with a_cluster(tmp_path, init="secure") as (node, join), local_issuer() as issuer:
         own, file, member = NodeSecrets(tmp_path / "n1"), tmp_path / "credential", f"127.0.0.1:{node.config.client_port}"

@@ -87,6 +87,7 @@ _SINCE_4 = {
     **dict.fromkeys(("CopyQuery", "CopyReply"), "0.4.0: only with log semantics 4"),
     **dict.fromkeys(("AbortQuery", "AbortReply", "DocumentCheckpoint.aborted_ms"), "0.4.0: only with log semantics 4"),
     **dict.fromkeys(("SetMaintenanceRequest.host", "Maintenance.host"), "0.4.0: used only while no older node is connected"),
+    **dict.fromkeys(("router credential", "Introduction.metadata_version"), "0.4.0: older releases have no routers"),
     "stuck read": "0.4.0: older releases neither read nor write it",
     **dict.fromkeys(("*Kind.IMPORT", "import order", "DocumentCheckpoint.imported"), "0.4.0: only with log semantics 4"),
     **dict.fromkeys(("Kind.EXPORT", "export page"), "0.4.0: requested only while all nodes know it"),
@@ -384,9 +385,10 @@ RECORD = Family("record", "cluster.shard.model.document:RECORD_FORMAT")
 BUNDLE = Family("bundle", "cluster.documents.deploy.bundle:FORMAT")
 SECRETS = Family("secrets", "cluster.security.secrets:FORMAT")
 SEALING = Family("sealing", "cluster.security.sealing:VERSION")
+ROUTER = Family("router", "cluster.security.router_credential:FORMAT")
 CONTEXT = Family("context", "cluster.client.context_file:FORMAT")
 ARCHIVE = Family("archive", "cluster.archive.objects:FORMAT")
-FAMILIES = (PEER, GOSSIP, LOG, STORE, RECORD, BUNDLE, SECRETS, SEALING, CONTEXT, ARCHIVE)
+FAMILIES = (PEER, GOSSIP, LOG, STORE, RECORD, BUNDLE, SECRETS, SEALING, ROUTER, CONTEXT, ARCHIVE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -674,6 +676,10 @@ def _secure() -> Iterator[Format]:
     )
     reached = context(("10.0.0.1:7400", "[::1]:7400"), msgspec.json.decode(shared)["authority_certificate"], "a.b.c")
     yield file("context file", CONTEXT, lambda text: str(context.decode(text, "").encode()), reached.encode())
+    with suppress(AttributeError):  # releases before 0.4 have no routers
+        credential = at("cluster.security.router_credential:RouterCredential")
+        issued = Path(__file__).with_name("router-credential.json").read_text()
+        yield file("router credential", ROUTER, lambda text: str(credential.decode(text.encode(), "").encode()), issued)
 
 
 def formats() -> list[Format]:

@@ -39,9 +39,15 @@ class _Search:
 
 
 class BundleFetch:
-    """Fetches missing code bundles from peers, asking one peer after another until no bundle is missing."""
+    """Fetches missing code bundles from peers, asking one peer after another until no bundle is missing.
 
-    def __init__(self, storage: BundleStore, metadata: MetadataCache, programs: ProgramCache) -> None:
+    keeps_old: whether to prefetch replaced code too. A router never runs it, and would have to hold it in memory.
+    """
+
+    def __init__(
+        self, storage: BundleStore, metadata: MetadataCache, programs: ProgramCache, *, keeps_old: bool = True
+    ) -> None:
+        self._keeps_old = keeps_old
         self._storage = storage
         self._metadata = metadata
         self._programs = programs
@@ -78,7 +84,10 @@ class BundleFetch:
         """Advance the prefetch: check whether the next wanted bundle is stored locally, and request it from a peer if not."""
         if self._seen != (seen := (self._metadata.current.version, len(self._programs.named))):
             self._seen = seen
-            self._want(self._metadata.codes | self._programs.named)
+            if self._keeps_old:
+                self._want(self._metadata.codes | self._programs.named)
+            else:
+                self._want({code for space in self._metadata.current.spaces for code in space.served_codes})
         self._want(self._programs.missing)
         if self._collected is not None:
             if now_ms - self._collecting_ms < COLLECT_AGAIN_MS:

@@ -178,16 +178,17 @@ class JoinServer:
             return Introduced("", b"", self._clock_ms(), cluster.__version__, failure_of(failed))
 
     def _answer_router(self, routers: RouterServer, introduction: Introduction, proof: Proof | None) -> Introduced:
-        """Send the metadata to a router that is looking for the cluster, or attach one that has found it."""
+        """Attach a router unless it is only looking for the cluster, and send it any metadata that it lacks."""
         token_keys, metadata = routers.authenticate(proof, self._clock_ms()), b""
         self._check_release_and_cluster(introduction)
         if introduction.starting:
             routers.check_cluster()
             self._check_clock(introduction)
             self._check_address()
-            metadata = self._core.metadata.encode()
         else:
             routers.attach(introduction, proof)
+        if introduction.metadata_version < self._core.metadata.current.version:
+            metadata = self._core.metadata.encode()
         return Introduced(self._cluster_id.hex(), metadata, self._clock_ms(), cluster.__version__, secrets=token_keys)
 
     async def register(self, node: dict[str, object], access: NodeAccess, invitation: str = "") -> dict[str, Any]:

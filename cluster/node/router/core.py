@@ -68,5 +68,5 @@ def build_core(config: NodeConfig, node: NodeId, found: JoinAnswer, engine: Engi
         )
     )
     # Public pages need the current code, and the background prefetch takes one heartbeat round per bundle.
-    core.programs.missing.update(space.code_hash for space in found.metadata.spaces)
+    core.programs.missing.update(code for space in found.metadata.spaces for code in space.served_codes)
     return core

@@ -40,19 +40,21 @@ class Introductions:
         self._cluster_id = found.cluster_id
         return found
 
-    async def attach(self, host: str, port: int) -> None:
-        """Ask a member to dial back and to accept this router's connections."""
-        answer, took_ms = await self._ask(host, port, starting=False)
+    async def attach(self, host: str, port: int, metadata_version: int) -> bytes:
+        """Ask a member to dial back and to accept this router's connections. Returns its metadata if that is newer."""
+        answer, took_ms = await self._ask(host, port, starting=False, metadata_version=metadata_version)
         check_accepted(answer, took_ms, address_text(host, port))
         if self.security is not None:
             self.security.take_token_keys(answer.secrets)
+        return answer.metadata
 
-    async def _ask(self, host: str, port: int, *, starting: bool) -> tuple[Introduced, float]:
+    async def _ask(self, host: str, port: int, *, starting: bool, metadata_version: int = 0) -> tuple[Introduced, float]:
         introduction = replace(
             introduction_of(self._config, self._cluster_id, b"", wall_ms()),
             node=self._node,
             version_min=ROUTERS_PROTOCOL_VERSION,
             starting=starting,
+            metadata_version=metadata_version,
         )
         is_node = is_any_node if self.security is None else self.security.proof.is_node
         answer, took_ms = await introduce(host, port, introduction, self._tls, is_node)

@@ -15,10 +15,12 @@ import sys
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.config import NodeConfig
 from cluster.core.deploy.analyses import AnalysedLoader
+from cluster.core.deploy.metadata import read_metadata
 from cluster.core.lanes import Lane
 from cluster.core.node_core import NodeCore
 from cluster.documents.deploy.loader import BundleLoader
@@ -159,7 +161,11 @@ class RouterNode:
             inbound_max=open_files().peers,
         )
         self._attachments = Attachments(
-            core, transport, introductions.attach, lambda node: self.loop.on_disconnected(node, True), self._fail
+            core,
+            transport,
+            partial(self._attach, introductions),
+            lambda node: self.loop.on_disconnected(node, True),
+            self._fail,
         )
         self.loop = NodeLoop(
             core,
@@ -211,6 +217,12 @@ class RouterNode:
 
     async def _find(self, introductions: Introductions) -> JoinAnswer:
         return await ask_until_answered(named_addresses(self.config), introductions.find, random.Random())
+
+    async def _attach(self, introductions: Introductions, host: str, port: int) -> None:
+        """Attach to a member, and learn of missed revocations without waiting for its heartbeat, which reopens watches."""
+        newer = await introductions.attach(host, port, self.core.metadata.current.version)
+        if newer and self.core.metadata_sync.take(read_metadata(newer)):
+            self.loop.wake()
 
     async def _warm_up(self) -> None:
         for _ in range(round(WARM_UP_S / WARM_UP_POLL_S)):

@@ -87,6 +87,17 @@ class Space(Struct, frozen=True, array_like=True):
         """The deployments, oldest first. A space that was stored before timelines existed has a single one."""
         return self.timeline or (Deployment(self.code_hash, 0, self.deployed_by, self.deployed_ms),)
 
+    @property
+    def served_codes(self) -> list[bytes]:
+        """The code hashes of the deployments that are neither withdrawn nor replaced for all keys, newest first."""
+        codes = []
+        for deployment in reversed(self.walked):
+            if not deployment.withdrawn:
+                codes.append(deployment.code_hash)
+                if deployment.plan.everybody:
+                    break
+        return codes
+
     def code_for(self, key: str) -> bytes:
         """Return the code for a new document, from the latest deployment whose plan includes its key."""
         walked = self.walked
