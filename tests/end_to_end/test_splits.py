@@ -78,6 +78,11 @@ async def test_a_large_shard_is_split_and_balanced_automatically(tmp_path: Path)
             async def is_split() -> bool:
                 return len((await live.ask(live.running()[0], "ListShards")).shards) > 2
 
+            async def is_transferred() -> bool:
+                return bool((await live.ask(live.running()[0], "TransferLeader", shard_id=1)).done)
+
+            # A leader that counted the documents halfway through would not count them again for a minute.
+            await until(is_transferred, "the shard has a new leader")
             await until(is_split, "the shard is split", 60)
             await until(lambda: halves_are_spread(live), "both halves are where they should be", 60)
             for number in range(DOCUMENTS):
