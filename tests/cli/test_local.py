@@ -46,7 +46,7 @@ def test_nodes_that_were_removed_do_not_count(tmp_path: Path) -> None:
         local.forget(local.add())
     for _ in range(NODES_MAX - 1):
         local.add()
-    with pytest.raises(InvalidRequest, match="1 to 15, not 16"):
+    with pytest.raises(InvalidRequest, match="1 to 15 nodes, not 16"):
         local.add()
 
 
