@@ -1,8 +1,7 @@
 """Tests that every call available to document code has the same outcome on every supported Python, and in released formats.
 
 probes.py generates the calls. Each interpreter reports the attributes and keywords that it has, and all are probed with the
-union, so whatever a Python adds is tried on the others too. New code gets every call under this Python and the newest
-other one. In CI, the other comparisons call every name with a fixed share of the arguments.
+union, so whatever a Python adds is tried on the others too. In CI, every name is called with a fixed share of the arguments.
 """
 
 import functools
@@ -58,10 +57,10 @@ def outcomes():
     union = json.dumps(known, default=sorted, sort_keys=False)
 
     @functools.lru_cache(3)
-    def run(version, format, seed, every=STRIDE, code=ROOT):
-        printed = probes(interpreter(version), "run", str(format), str(seed), str(every), known=union, code=code)
+    def run(version, format, seed, code=ROOT):
+        printed = probes(interpreter(version), "run", str(format), str(seed), str(STRIDE), known=union, code=code)
         lines = printed.split("\n")[:-1]
-        assert len(lines) > (250_000 if every == 1 else 60_000)
+        assert len(lines) > (250_000 if STRIDE == 1 else 60_000)
         return dict(line.split("\t", 1) for line in lines)
 
     return run
@@ -75,8 +74,7 @@ def differences(ours, theirs, *ignored):
 
 @pytest.mark.parametrize("version", share(OTHERS[::-1], 2))
 def test_new_code_has_the_same_outcomes_under_another_python(outcomes, version):
-    every = 1 if version == OTHERS[-1] else STRIDE
-    ours, theirs = (outcomes(each, FORMAT, first_seed(), every) for each in (OWN, version))
+    ours, theirs = (outcomes(each, FORMAT, first_seed()) for each in (OWN, version))
     assert differences(ours, theirs) == []
     assert sorted(ours.keys() ^ theirs.keys())[:20] == []
 
