@@ -29,6 +29,8 @@ class LoginProvider:
     tokens: how many times it has issued tokens.
     prompts: the `prompt` parameter of each visit.
     gives_up: whether users return without logging in.
+    extra: additional parameters of its authorization responses.
+    redeemed: every code and refresh token that was presented, valid or not.
     now_s: a fixed time for its clock, if set.
     """
 
@@ -41,6 +43,8 @@ class LoginProvider:
         self.tokens: list[str] = []
         self.prompts: list[str | None] = []
         self.gives_up = False
+        self.extra: list[tuple[str, str]] = []
+        self.redeemed: list[str] = []
         self.now_s = 0
 
     def start(self, base: str) -> None:
@@ -76,7 +80,7 @@ class LoginProvider:
             if given["redirect_uri"] not in self.callbacks or wanted.items() - given.items():
                 return 403, {}, json.dumps({"error": "invalid_request", **given}).encode()
             self.prompts.append(given.get("prompt"))
-            back = urlencode({**self.outcome(given["code_challenge"]), "state": given["state"]})
+            back = urlencode([*self.outcome(given["code_challenge"]).items(), ("state", given["state"]), *self.extra])
             return 302, {"location": f"{given['redirect_uri']}?{back}"}, b""
         if method == "POST" and path == "/oauth/token" and given["client_id"] == CLIENT:
             return self.exchange(given)
@@ -92,6 +96,7 @@ class LoginProvider:
 
     def exchange(self, given: dict[str, str]) -> tuple[int, dict[str, str], bytes]:
         """A code counts once, and so does a token for renewal, as where Auth0 rotates them."""
+        self.redeemed.append(given.get("code") or given["refresh_token"])
         if given["grant_type"] == "authorization_code":
             digest = sha256(given["code_verifier"].encode()).digest()
             good = self.codes.pop(given["code"], "") == urlsafe_b64encode(digest).rstrip(b"=").decode()

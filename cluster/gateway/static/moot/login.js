@@ -6,14 +6,15 @@
 //
 // Invariant: when a login fails or ends without a logout, `client.error` holds the cause.
 
+import { currentGeneration, hasEnded, isLoggedOut, noteLogin, noteLogout } from "./logouts.js";
 import { warn } from "./refused.js";
-import { borrow, endLogins, lend } from "./tabs.js";
+import { redeemOnce, supersedes } from "./rotation.js";
+import { announce, borrow, endLogins, lend } from "./tabs.js";
 import { takeBack, Written } from "./written.js";
 
 export { restore } from "./written.js";
 
 const LOGIN = "moot-login"; // in sessionStorage; client.js looks whether it is there
-const LOGGED_OUT = "moot-logged-out"; // in localStorage, until the next login: that may be in another tab, and days later
 const PATH = "/-/login"; // of nodes: says how people log in. Providers lead back there, and from there the node leads to the page
 const USED = 0.7; // a newer token is wanted after this part of its life, before client.js asks for one
 const LIFE_S = 3600; // of a token whose provider says nothing
@@ -25,9 +26,11 @@ const NO_WAY_IN = `this cluster requires authentication: use connect({ token }),
 /** The token of whoever looks at this page. If nobody is known, the page waits for a login, or is refused where there is none. */
 export async function identify(client) {
   client.openingTicket ??= client.lastTicket;
+  if (followLogout(client)) return;
   const was = kept()?.token;
   const token = await ofProvider(client);
-  if (was && !token) return awaitLogin(client); // what somebody has written is never sent under another name
+  if (hasLeft || followLogout(client)) return new Promise(() => {}); // only the next page connects
+  if ((was || token) && !kept()?.token) return awaitLogin(client); // what somebody has written is never sent under another name
   if (token) share(client);
   const known = token ?? (await ofNode(client));
   if (known) {
@@ -51,16 +54,45 @@ function awaitLogin(client) {
   client.hangUp();
 }
 
-/** Tells the page who has logged in, and other tabs that ask. What renews the token is never lent: it may count only once. */
+/** Tells the page who has logged in, and other tabs that ask. Only duplicates of this tab store its refresh token. */
 function share(client) {
   client.profile = kept()?.profile;
   client.endsLogin = (link, error) => endsLogin(client, link, error);
   const offer = async () => {
     if (kept()?.refresh) await ofProvider(client);
-    const { id, token, renewAt, endsAt, profile } = kept() ?? {};
-    return { id, token, renewAt, endsAt, profile, isLent: true };
+    const renewed = kept();
+    const { id, generation, token, renewAt, endsAt, profile } = renewed ?? {};
+    return { login: { id, generation, token, renewAt, endsAt, profile, isLent: true }, renewed };
   };
-  lend(client, offer, () => leave(client));
+  lend(client, { offer, adopt, end: () => leave(client) });
+  if (logins.has(client)) return;
+  logins.set(client, { generation: kept().generation });
+  for (const event of ["pageshow", "storage"]) {
+    globalThis.addEventListener?.(event, () => followLogout(client), { signal: client.over.signal });
+  }
+}
+
+const logins = new WeakMap(); // by client: the login whose data it shows. The tab may have stored another one since
+
+/** Discards a stored login that a logout has ended. If the page has used such a login, reloads it and returns true. */
+function followLogout(client) {
+  const login = kept();
+  const isStale = login && !login.failed && hasEnded(login);
+  if (isStale) {
+    forget();
+    Written.forget(client);
+    client.written?.take();
+  }
+  const mustLeave = logins.has(client) && (isStale || hasEnded(logins.get(client)));
+  if (mustLeave && !hasLeft) reopen(client);
+  return mustLeave;
+}
+
+/** Reloads the page after a logout. The client ends first, or unsent messages would let the user cancel the reload. */
+function reopen(client) {
+  hasLeft = true;
+  client.end(failure("the user has logged out", { applied: "unknown" }));
+  openAs("");
 }
 
 /** Replaces a page that has only just opened. Its script runs again and writes the same, so only what came later is kept. */
@@ -103,17 +135,18 @@ async function leadAway(client, { authority, scope = "openid profile", callback 
   if (!crypto.subtle) throw failure("login requires a page that is served over HTTPS");
   const { issuer, client_id, audience } = provider;
   const discovery = `${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`;
-  const { authorization_endpoint, token_endpoint } = await ask(discovery);
+  const { authorization_endpoint, token_endpoint, authorization_response_iss_parameter_supported: sendsIssuer } = await ask(discovery);
   if (!authorization_endpoint || !token_endpoint) throw failure(`${discovery} is missing authorization_endpoint or token_endpoint`);
   const verifier = random();
   const state = random() + location.pathname;
   const redirect_uri = callback ?? location.origin + (isOfNode(client) ? PATH : location.pathname);
-  keep({ client_id, audience, token_endpoint, verifier, state, redirect_uri, from: location.href });
+  const generation = currentGeneration();
+  keep({ client_id, audience, token_endpoint, issuer, sendsIssuer, generation, verifier, state, redirect_uri, from: location.href });
   const address = new URL(authorization_endpoint);
   const code_challenge = text(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(verifier)));
   const asked = { response_type: "code", client_id, redirect_uri, scope, state, code_challenge, code_challenge_method: "S256" };
   if (audience !== client_id) asked.audience = audience; // without it Auth0 gives a token that only Auth0 can read
-  if (LOGGED_OUT in localStorage) asked.prompt = "login"; // or the provider lets the next one in as whoever has left
+  if (isLoggedOut()) asked.prompt = "login"; // or the provider lets the next one in as whoever has left
   for (const [name, value] of Object.entries(asked)) address.searchParams.set(name, value);
   Written.keep(client);
   location.assign(address);
@@ -121,8 +154,9 @@ async function leadAway(client, { authority, scope = "openid profile", callback 
 
 /** Somebody has logged out in another tab. */
 function leave(client) {
+  if (hasLeft) return;
   forgetForGood(client);
-  openAs("");
+  reopen(client);
 }
 
 let hasLeft = false; // a token that is still on its way must not log in again who has left
@@ -134,15 +168,15 @@ function forgetForGood(client) {
 }
 
 /**
- * Logs the user out in all open tabs and deletes the offline data. The provider's session may persist, so the next login forces
+ * Logs the user out in all tabs and deletes the offline data. The provider's session may persist, so the next login forces
  * reauthentication.
  */
 export async function logout(client) {
   forgetForGood(client);
+  noteLogout(random());
   endLogins(client);
   await client.forget();
-  openAs("");
-  localStorage.setItem(LOGGED_OUT, ""); // last, because a storage that is full throws
+  reopen(client);
 }
 
 /** Whether it is worth asking again. */
@@ -152,6 +186,7 @@ const isBusy = ({ status }) => status >= 500 || status === 429;
 
 /** retryable: the login goes on, and it is tried again. */
 const failure = (message, more) => Object.assign(new Error(message), { reason: "UNAUTHENTICATED", applied: "no", ...more });
+const passing = (message) => failure(message, { reason: "UNAVAILABLE", retryable: true });
 
 /** An error of OAuth. `cause` is its code, such as "access_denied" if somebody has cancelled. */
 const refusal = ({ error = "no cause", error_description: why }) =>
@@ -198,7 +233,7 @@ let asking; // a code counts once, and some tokens for renewal too
 const ofProvider = (client) => (asking ??= tokenOf(kept(), client).finally(() => (asking = undefined)));
 
 async function tokenOf(login, client) {
-  if (!login) return client.principal || LOGGED_OUT in (globalThis.localStorage ?? {}) ? undefined : borrowed(client);
+  if (!login) return client.principal || isLoggedOut() ? undefined : borrowed(client);
   try {
     if (login.failed) throw failure(login.failed.message, login.failed);
     return await (login.state ? cameBack(login, client) : current(login, client));
@@ -218,9 +253,10 @@ async function cameBack(login, client) {
   const opensAgain = from !== location.origin + location.pathname;
   let token;
   try {
+    checkIssuer(login);
     if (!answer.code) throw refusal(answer);
-    token = await exchange(login, { grant_type: "authorization_code", code: answer.code, code_verifier: verifier, redirect_uri });
-    localStorage.removeItem(LOGGED_OUT);
+    ({ token } = await exchange(login, { grant_type: "authorization_code", code: answer.code, code_verifier: verifier, redirect_uri }));
+    if (!hasEnded(login)) noteLogin();
   } catch (error) {
     if (!opensAgain) throw error;
     keep({ failed: { ...error, message: error.message } }); // for the next page
@@ -230,29 +266,53 @@ async function cameBack(login, client) {
   return opensAgain ? openAgain(client, from) : token;
 }
 
+/** Throws unless the response in the page's URL, even an error, comes from the provider that was asked (RFC 9207). */
+function checkIssuer({ issuer, sendsIssuer }) {
+  if (!issuer) return; // a client of release 0.3 started this login
+  const named = new URLSearchParams(location.search).getAll("iss");
+  if (named.length ? named.every((each) => each === issuer) : !sendsIssuer) return;
+  const found = named.length ? `the issuer ${named.join(", ")}` : "no issuer";
+  throw failure(`the login response names ${found} (iss), but ${issuer} was expected`, { details: { cause: "issuer" } });
+}
+
 /** The token of a login, or a newer one. */
 async function current(login, client) {
   const { token, refresh } = login;
   const { denied } = client; // why the cluster has refused the last token, if it has
   if (denied?.details?.cause === "revoked") throw denied; // an operator wants a new login, so the old one gives no more tokens
   if (!denied && Date.now() < login.renewAt) return token;
-  if (refresh) return exchange(login, { grant_type: "refresh_token", refresh_token: refresh });
-  const newer = login.isLent && (await borrowed(client, login));
+  const newer = refresh ? await renew(login, client) : login.isLent && (await borrowed(client, login));
   if (newer) return newer;
   if (!denied && Date.now() < login.endsAt) return token;
   throw denied || failure("the login has expired", { details: { cause: "expired" } });
 }
 
+/** Returns a newer token from the provider, or from a duplicate of this tab that was first to redeem the refresh token. */
+async function renew(login, client) {
+  const redeem = () => exchange(login, { grant_type: "refresh_token", refresh_token: login.refresh });
+  const own = await redeemOnce(login, redeem, AbortSignal.timeout(PROVIDER_MS)).catch((error) => {
+    throw error.reason ? error : passing(`cannot renew the login: ${error.message}`);
+  });
+  if (own) {
+    announce(client, own);
+    return own.token;
+  }
+  if (!supersedes(kept(), login)) adopt(await borrow(client, ({ renewed }) => supersedes(renewed, login) && renewed));
+  return supersedes(kept(), login) && kept().token;
+}
+
+const adopt = (renewed) => supersedes(renewed, kept()) && keep(renewed);
+
 /** The token of another tab. had: what this one has; then only a newer token of the same login will do. */
 async function borrowed(client, had) {
-  const login = await borrow(client, ({ id, endsAt }) => endsAt > (had?.endsAt ?? 0) && endsAt > Date.now() && (!had || id === had.id));
+  const fits = ({ id, endsAt }) => endsAt > (had?.endsAt ?? 0) && endsAt > Date.now() && (!had || id === had.id);
+  const login = await borrow(client, ({ login: lent }) => lent && fits(lent) && !hasEnded(lent) && lent);
   if (login) keep(login);
   return login?.token;
 }
 
 /** What the provider answers. Throws if it refuses. */
 async function ask(address, request) {
-  const passing = (message) => failure(message, { reason: "UNAVAILABLE", retryable: true });
   const blocked = `blocks requests from ${location.origin} (CORS), or is not in --pages-reach`; // browsers do not say which
   const response = await fetch(address, { ...request, signal: AbortSignal.timeout(PROVIDER_MS) }).catch(() => {
     throw passing(`${address} is unreachable, ${blocked}`);
@@ -265,8 +325,8 @@ async function ask(address, request) {
   return answer;
 }
 
-/** Gets tokens, and returns the one for the cluster. */
-async function exchange({ client_id, audience, token_endpoint, refresh, profile, id = random() }, grant) {
+/** Gets tokens, and stores and returns the resulting login. */
+async function exchange({ client_id, audience, token_endpoint, generation, refresh, rotations = 0, profile, id = random() }, grant) {
   const answer = await ask(token_endpoint, { method: "POST", body: new URLSearchParams({ client_id, ...grant }) });
   const { id_token, refresh_token = refresh, expires_in = LIFE_S } = answer;
   const kind = audience === client_id ? "id_token" : "access_token"; // the only one that is for this client itself
@@ -274,8 +334,10 @@ async function exchange({ client_id, audience, token_endpoint, refresh, profile,
   if (!token) throw failure(`the identity provider returned no ${kind}`);
   const life = 1000 * expires_in;
   const times = { renewAt: Date.now() + USED * life, endsAt: Date.now() + life };
-  keep({ client_id, audience, token_endpoint, id, token, refresh: refresh_token, profile: claimsOf(id_token) ?? profile, ...times });
-  return token;
+  const tokens = { token, refresh: refresh_token, rotations: refresh_token === refresh ? rotations : rotations + 1 };
+  const login = { client_id, audience, token_endpoint, generation, id, profile: claimsOf(id_token) ?? profile, ...tokens, ...times };
+  keep(login);
+  return login;
 }
 
 /** What an ID token says. Nothing checks it: it is only shown to the one whom it is about. */
