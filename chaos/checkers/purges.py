@@ -25,6 +25,12 @@ def remains(world: World, names: list[str]) -> list[str]:
     ]
 
 
+def check_pinned(key: str, old: Reply, new: Reply) -> None:
+    """Raise Violation unless a reused key rejects a message for its old document, and accepts one for its new document."""
+    if old.failure is None or new.failure is not None:
+        raise Violation("purges", f"{key} answered a message for its old document with {old}, and for its new one with {new}")
+
+
 def check_reused(key: str, before: Reply, after: Reply) -> None:
     """Raise Violation unless a key's creation after a purge has a later epoch than its creation before."""
     if after.epoch <= before.epoch:

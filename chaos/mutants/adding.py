@@ -28,7 +28,7 @@ def sum_counts_again(patch: Patch) -> None:
 @mutant("additions that come while a sum is on its way are acknowledged with it", TALLIES)
 def late_additions_join(patch: Patch) -> None:
     def merge(adding: TallyCoalescer, number: int, operation: Operation) -> None:
-        place = (operation.space, operation.key, operation.channel)
+        place = (operation.space, operation.key, operation.channel, operation.pin)
         sums = adding._sums.get(place)
         if sums is not None and place not in adding._ready:
             sums[0].waiting.append((number, operation))

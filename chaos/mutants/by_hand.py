@@ -12,7 +12,7 @@ from chaos.mutants.reach import ERASURES, OPERATOR_EDITS, PURGES, THAWS
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Outcome
 from cluster.session.table import SessionTable
-from cluster.shard.apply import forks, purges, thaws
+from cluster.shard.apply import forks, incarnations, purges, thaws
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind
@@ -142,6 +142,11 @@ def erasure_keeps_answers(patch: Patch) -> None:
 @mutant("a replica that was away keeps the history that the others have erased", ERASURES)
 def erased_history_stays_where_it_was(patch: Patch) -> None:
     patch.set(snapshot, "erases", lambda body: False)
+
+
+@mutant("a message for a deleted document runs in the next document with the same key", PURGES)
+def pin_ignored(patch: Patch) -> None:
+    patch.set(incarnations, "has_ended", lambda live, epoch: not live.alive)
 
 
 @mutant("a key that is reused after a purge starts at the first epoch again", PURGES)

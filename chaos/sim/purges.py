@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from chaos.checkers.purges import check_reused, remains
+from chaos.checkers.purges import check_pinned, check_reused, remains
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.randomness import Streams
@@ -42,6 +42,7 @@ class Purges:
     def __init__(self, world: World) -> None:
         self._world = world
         self._source = world.streams.named("purges")
+        self._pins = world.streams.named("purges/pins")
 
     def run(self) -> None:
         """Run the phase. Raises Violation."""
@@ -61,7 +62,9 @@ class Purges:
         self._crash(2 * KEPT_MS)
         self._await(lambda: remains(world, [f"{SPACE}\0{key}" for key in KEYS]))
         for key, first in zip(KEYS, before, strict=True):
-            check_reused(key, first, self._ask(Kind.CREATE, key, b"{}"))
+            again = self._ask(Kind.CREATE, key, b"{}")
+            check_reused(key, first, again)
+            check_pinned(key, self._send_pinned(key, first.epoch), self._send_pinned(key, again.epoch))
         spaces = [space for space in world.spaces if space != ACCOUNTS]
         for space in spaces:
             self._decide("delete_space", {"space": space})
@@ -89,6 +92,14 @@ class Purges:
         operation = Operation(0, kind, SPACE, key, "eraser@sim", "", payload, self._source.randbytes(16))
         UnaryCall(self._world, self._source, operation, replies.append).start()
         return self._succeeded(f"{kind.name} of {key}", replies)
+
+    def _send_pinned(self, key: str, epoch: int) -> Reply:
+        replies: list[Reply] = []
+        operation = Operation(0, Kind.SEND, SPACE, key, "eraser@sim", "add", b'{"amount":1}', self._pins.randbytes(16))
+        operation.pin = epoch
+        UnaryCall(self._world, self._pins, operation, replies.append).start()
+        self._await(lambda: [] if replies else [f"a message to {key} is unanswered"])
+        return replies[0]
 
     def _succeeded(self, what: str, replies: list[Reply]) -> Reply:
         self._world.run_until(self._world.now_ms + WITHIN_MS, lambda: bool(replies), 1.0)

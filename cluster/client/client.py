@@ -583,10 +583,10 @@ class Client:
             check_channel(channel)
         return self._connection.submit(Intent(0, kind, space, key, channel, _body(payload)))
 
-    def issue_checked(self, document: DocumentId, channel: str, payload: Payload) -> PendingAnswer:
-        """A variant of `send_nowait` for `Document`, which has already validated its address."""
+    def issue_checked(self, document: DocumentId, channel: str, payload: Payload, pin: int = 0) -> PendingAnswer:
+        """A variant of `send_nowait` for `Document`, which has already validated its address. pin: see `Operation.pin`."""
         check_channel(channel)
-        intent = Intent(0, _SEND, document.space, document.key, channel, _body(payload))
+        intent = Intent(0, _SEND, document.space, document.key, channel, _body(payload), epoch=pin)
         return PendingAnswer(self._connection.submit(intent), self._check)
 
     def begin_adding(self, document: DocumentId, tally: str) -> Additions[PendingAnswer]:
@@ -741,7 +741,8 @@ class Document:
         on_change: called with remote changes to the local text, as (at, deleted, inserted), so that you can move cursors.
         """
         check_channel(channel)
-        return TextEditor(self, [field] if isinstance(field, str) else field, channel, parameters or {}, on_change)
+        send = partial(self._client.issue_checked, self.id, channel)
+        return TextEditor(self, [field] if isinstance(field, str) else field, send, parameters or {}, on_change)
 
 
 def _unix_time_ms() -> int:

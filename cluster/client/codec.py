@@ -48,6 +48,7 @@ def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
             send = message.send
             send.channel = operation.channel
             send.payload = operation.payload
+            message.epoch = operation.pin
             message.sequence = operation.sequence
             message.acked_through = operation.acked_through
         elif kind == _READ:
@@ -101,14 +102,14 @@ def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
 
 
 def _add_runs(request: wire.SessionRequest, operations: list[Operation]) -> bool:
-    """Encode the operations as runs if they are all messages and mostly consecutive.
+    """Encode the operations as runs if they are all unpinned messages and mostly consecutive.
 
     Otherwise write nothing and return False.
     """
     starts: list[int] = []
     before: Operation | None = None
     for place, operation in enumerate(operations):
-        if operation.kind != _SEND:
+        if operation.kind != _SEND or operation.pin:
             return False
         if before is None or not (
             operation.key == before.key

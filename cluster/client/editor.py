@@ -19,7 +19,7 @@ This module handles the I/O, and local_text.py merges the edits.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
@@ -32,7 +32,7 @@ from cluster.errors import InvalidRequest, PositionRewound, Unavailable
 from cluster.ids import Position
 
 if TYPE_CHECKING:
-    from cluster.client.client import Document
+    from cluster.client.client import Answer, Document
 
 
 class TextEditor:
@@ -46,14 +46,14 @@ class TextEditor:
         self,
         document: Document,
         path: Sequence[str],
-        channel: str,
+        send_pinned: Callable[[dict[str, Any], int], Awaitable[Answer]],
         parameters: Mapping[str, Any],
         on_change: Callable[[list[Splice]], None] | None,
     ) -> None:
         self._document = document
         self._path = path
         self._pointer = pointer(path)
-        self._channel = channel
+        self._send_pinned = send_pinned
         self._parameters = parameters
         self._on_change = on_change
         self._local: LocalText | None = None
@@ -205,7 +205,7 @@ class TextEditor:
                 continue
             patches = [{"at": at, "delete": delete, "insert": insert} for at, delete, insert in splices]
             try:
-                answer = await self._document.send(self._channel, {**self._parameters, "patches": patches, "base": local.base})
+                answer = await self._send_pinned({**self._parameters, "patches": patches, "base": local.base}, self._epoch)
             except StaleEdit as error:
                 self._show(local.refused(error.index))
             else:

@@ -158,7 +158,7 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
         payload = b""
     elif kind == "add":
         operation = add_operation(space, key, request.add.tally, request.add.amount or 1, principal)
-        operation.id = request.id
+        operation.id, operation.pin = request.id, _checked_pin(request.epoch)
         return operation
     elif kind == "answer":
         channel = ""
@@ -175,7 +175,10 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
         return operation
     sequence, acked_through = request.sequence, request.acked_through
     _check_write(payload, payload_bytes_max, sequence, acked_through)
-    return Operation(request.id, _WRITES[kind], space, key, principal, channel, payload, session, sequence, acked_through)
+    pin = 0 if kind == "create" else _checked_pin(request.epoch)
+    return Operation(
+        request.id, _WRITES[kind], space, key, principal, channel, payload, session, sequence, acked_through, epoch=pin
+    )
 
 
 def json_send_operation(request: Send, principal: str, session: bytes, payload_bytes_max: int) -> Operation:
@@ -186,7 +189,14 @@ def json_send_operation(request: Send, principal: str, session: bytes, payload_b
     check_key(key)
     check_channel(channel)
     _check_write(payload, payload_bytes_max, sequence, acked_through)
-    return Operation(request.id, _SEND, space, key, principal, channel, payload, session, sequence, acked_through)
+    pin = _checked_pin(request.epoch)
+    return Operation(request.id, _SEND, space, key, principal, channel, payload, session, sequence, acked_through, epoch=pin)
+
+
+def _checked_pin(epoch: int) -> int:
+    if not 0 <= epoch <= NUMBER_MAX:
+        raise InvalidRequest("a write's `epoch` must be between 0 and 2^53-1")
+    return epoch
 
 
 def _check_write(payload: bytes, payload_bytes_max: int, sequence: int, acked_through: int) -> None:

@@ -85,6 +85,7 @@ class Send(Struct, forbid_unknown_fields=True, gc=False):
     sequence: int
     send: _Message
     acked_through: int = 0
+    epoch: int = 0
 
 
 class _SendFrame(Struct, forbid_unknown_fields=True, gc=False):

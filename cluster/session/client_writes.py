@@ -316,7 +316,7 @@ def write_operation(pending: Pending, acked_through: int) -> Operation:
     """Build a write operation with its sequence number."""
     intent = pending.intent
     names = (0, intent.kind, intent.space, intent.key, "", intent.channel, intent.payload)
-    return Operation(*names, b"", pending.sequence, acked_through)
+    return Operation(*names, b"", pending.sequence, acked_through, epoch=intent.epoch)
 
 
 def out_of_time(pending: Pending) -> Failure:

@@ -139,6 +139,10 @@ class Operation(Struct, array_like=True, gc=False):
     credit: int = 0
     cause: Cause | None = None
 
+    # SEND, ANSWER, DELETE, ADD: an epoch of the incarnation that the write is meant for, or 0 for any incarnation
+    # (`cluster.shard.apply.incarnations`). Leaders before 0.4 ignore it.
+    pin = cast(int, _Alias("epoch"))
+
     # READ, WATCH, ARGUMENTS: the arguments of views and windows, or empty. WATCH, ARGUMENTS: their version.
     arguments = cast(bytes, _Alias("payload"))
     version = cast(int, _Alias("sequence"))

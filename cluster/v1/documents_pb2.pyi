@@ -1611,6 +1611,7 @@ class Operation(_message.Message):
     DOCUMENT_FIELD_NUMBER: _builtins.int
     SEQUENCE_FIELD_NUMBER: _builtins.int
     ACKED_THROUGH_FIELD_NUMBER: _builtins.int
+    EPOCH_FIELD_NUMBER: _builtins.int
     CREATE_FIELD_NUMBER: _builtins.int
     SEND_FIELD_NUMBER: _builtins.int
     READ_FIELD_NUMBER: _builtins.int
@@ -1634,6 +1635,10 @@ class Operation(_message.Message):
     acked_through: _builtins.int
     """For `create`, `send`, `delete` and `answer`, an acknowledgment: the document may discard its stored results for this
     session's writes up to and including this sequence number.
+    """
+    epoch: _builtins.int
+    """For `send`, `delete`, `answer` and `add`, an epoch in which the client has seen the document, or 0. If that document has
+    since been deleted, the write fails with DOCUMENT_DELETED, even if another document now has the same key.
     """
     @_builtins.property
     def document(self) -> Global___Document:
@@ -1690,6 +1695,7 @@ class Operation(_message.Message):
         document: Global___Document | None = ...,
         sequence: _builtins.int = ...,
         acked_through: _builtins.int = ...,
+        epoch: _builtins.int = ...,
         create: Global___Create | None = ...,
         send: Global___Send | None = ...,
         read: Global___Read | None = ...,
@@ -1704,7 +1710,7 @@ class Operation(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "answer", b"answer", "arguments", b"arguments", "create", b"create", "delete", b"delete", "document", b"document", "grant", b"grant", "present", b"present", "read", b"read", "request", b"request", "send", b"send", "unwatch", b"unwatch", "watch", b"watch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acked_through", b"acked_through", "add", b"add", "answer", b"answer", "arguments", b"arguments", "create", b"create", "delete", b"delete", "document", b"document", "grant", b"grant", "id", b"id", "present", b"present", "read", b"read", "request", b"request", "send", b"send", "sequence", b"sequence", "unwatch", b"unwatch", "watch", b"watch"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acked_through", b"acked_through", "add", b"add", "answer", b"answer", "arguments", b"arguments", "create", b"create", "delete", b"delete", "document", b"document", "epoch", b"epoch", "grant", b"grant", "id", b"id", "present", b"present", "read", b"read", "request", b"request", "send", b"send", "sequence", b"sequence", "unwatch", b"unwatch", "watch", b"watch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_request: _TypeAlias = _typing.Literal["create", "send", "read", "delete", "watch", "unwatch", "grant", "answer", "arguments", "present", "add"]  # noqa: Y015
     _WhichOneofArgType_request: _TypeAlias = _typing.Literal["request", b"request"]  # noqa: Y015

@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -46,7 +47,7 @@ class Shown:
 async def test_an_editor_follows_the_text_of_a_row_also_when_the_row_is_replaced() -> None:
     document, view = Shown(), FIRST
     document.changes.put_nowait(Change(Position(1, 1), view, None, 0, ()))
-    async with TextEditor(document, ["cards", "a/b", "body"], "edit", {}, None) as editor:
+    async with TextEditor(document, ["cards", "a/b", "body"], AsyncMock(), {}, None) as editor:
         for index, (patch, text) in enumerate(STEPS, 2):
             view = apply_patch(view, patch)
             document.changes.put_nowait(Change(Position(1, index), view, patch, 0, ()))

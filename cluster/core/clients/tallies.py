@@ -48,8 +48,8 @@ from cluster.shard.model.entries import ADDERS
 SETTINGS: Final = Settings(operation_timeout_ms=5_000, reply_timeout_ms=15_000, lost_reply_ms=15_000)
 """The session's timeouts. `Streams` responds to every operation within 10 s."""
 
-_Place = tuple[str, str, str]
-"""The address of a tally: space, key and tally name."""
+_Place = tuple[str, str, str, int]
+"""The address of a tally: space, key, tally name, and the epoch to which its increments are pinned."""
 
 
 class Amount(Struct):
@@ -151,7 +151,7 @@ class TallyCoalescer:
             error = InvalidPayload(f"an increment must be between 1 and {ADDED_MAX}", field="by")
             self._streams.reply(number, Reply(operation.id, failure=failure_of(error)))
             return
-        place, who = (operation.space, operation.key, operation.channel), operation.principal
+        place, who = (operation.space, operation.key, operation.channel, operation.pin), operation.principal
         sums = self._sums.get(place)
         if sums is None:
             sums = self._sums[place] = deque([_Sum()])
@@ -173,9 +173,9 @@ class TallyCoalescer:
     def _intent(self, place: _Place) -> Intent:
         self._last_ticket += 1
         self._sent[self._last_ticket] = place
-        space, key, tally = place
+        space, key, tally, pin = place
         payload = encode_additions(Additions(tally, self._sums[place][0].by))
-        return Intent(self._last_ticket, Kind.SEND.value, space, key, ADDED_CHANNEL, payload)
+        return Intent(self._last_ticket, Kind.SEND.value, space, key, ADDED_CHANNEL, payload, epoch=pin)
 
     def _answered(self, ticket: int, reply: Reply) -> None:
         """Respond to the clients of a completed sum, and release the next sum."""

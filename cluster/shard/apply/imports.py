@@ -21,6 +21,7 @@ from cluster.documents.execution.foreign_state import adopted
 from cluster.documents.runtime import Code, Outcome, Settings
 from cluster.errors import CodeMissing, DocumentExists, InvalidRequest, TooLarge, UploadLost
 from cluster.ids import DocumentId
+from cluster.shard.apply import incarnations
 from cluster.shard.apply.run import Run
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument
@@ -119,7 +120,7 @@ def check(live: LiveDocument, run: Run) -> None:
 def run(live: LiveDocument, run: Run) -> Outcome:
     """Create the document. The command takes the index after the exported position."""
     order, program = order_of(run.payload), run.program(run.command.code_hash)
-    live.begin(program, program.load(live.id, order.state), run.command.code_hash, live.next_epoch, order.index)
+    incarnations.begin(live, run, program, program.load(live.id, order.state), order.index)
     live.imported = order.digest
     live.frozen = FREEZE_AFTER_POISON if order.frozen else ""
     return Outcome(Code.OK, b"null", writes=live.imported)

@@ -18,14 +18,14 @@ from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
 from cluster.session.table import Answer, Verdict, payload_digest
 from cluster.session.trace_context import Context
-from cluster.shard.apply import aborts, deliveries, upgrades
+from cluster.shard.apply import aborts, deliveries, incarnations, upgrades
 from cluster.shard.apply.answers import answers_of, failure_of_outcome, of_stranger, reply_to_verdict
 from cluster.shard.apply.events import note_events
 from cluster.shard.apply.kinds import KINDS, NEED_CODE, Trait, kinds_with
 from cluster.shard.apply.run import Run
 from cluster.shard.apply.task import Task
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument, Ran
-from cluster.shard.model.entries import RULES, CommandKind, Isolation, LogCommand
+from cluster.shard.model.entries import RULES, CommandKind, Isolation, LogCommand, pins_of
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 
@@ -98,7 +98,7 @@ class CommandRunner:
         """
         commands, seeds, digests, origins = task.entry.commands, task.seeds, task.digests, task.origins
         shard, index, now_ms, note = self._shard, task.index, task.entry.now_ms, self._marker.note
-        known = task.entry.limits
+        known, pins = task.entry.limits, pins_of(task.entry)
         self._limits = limits = None if known is None else known.get(live.id.space)
         settings = _NO_PROGRAM if live.program is None else live.program.settings
         unchecked, answers = _unchecked_code(live, task), answers_of(live)
@@ -114,6 +114,8 @@ class CommandRunner:
             task.offset = offset
             command, digest = commands[offset], digests[offset]
             session, payload = command.session, command.payload
+            if offset in pins and incarnations.has_ended(live, pins[offset]) and _reject_orphan(live, offset, task):
+                continue
             if session:
                 # A thaw in this entry may have replaced the session table.
                 verdict, stored, expected = live.sessions.judge(session, command.sequence, digest)
@@ -259,6 +261,22 @@ class CommandRunner:
                 self._principals = {}
             sender = self._principals[command.principal] = Principal.parse(command.principal)
         return sender
+
+
+def _reject_orphan(live: LiveDocument, offset: int, task: Task) -> bool:
+    """Reject a command whose incarnation has ended, unless it is isolated or may have run. Return whether it was rejected.
+
+    A rejection consumes no sequence number. Reporting the resulting gap would make a client resend its whole queue once for
+    each rejected command, so commands after a gap are rejected too.
+    """
+    command = task.entry.commands[offset]
+    verdict = live.sessions.judge(command.session, command.sequence, task.digests[offset])[0] if command.session else RUN
+    if offset in task.isolated or verdict not in (RUN, Verdict.GAP):
+        return False
+    if task.origins is not None:
+        failure = failure_of(_of_stranger(live, command) or incarnations.rejection(live))
+        task.replies[offset] = Reply(task.origins[offset][1], live.epoch, live.index, b"", failure)
+    return True
 
 
 def _isolate(live: LiveDocument, isolation: Isolation, offset: int, task: Task) -> Outcome:

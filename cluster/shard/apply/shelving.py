@@ -150,6 +150,7 @@ def unshelve(live: LiveDocument, body: bytes, program: Program) -> bool:
     live.sessions = SessionTable(record.sessions)
     live.take_sent(record)
     live.imported = record.imported
+    live.created_epoch = record.created_epoch
     live.pack, live.last_row = "", None
     live.code_revision = 0
     live.rested = True  # its history may have been truncated in the meantime

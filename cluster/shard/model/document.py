@@ -74,6 +74,8 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     aborted_ms: the times of recently aborted commands (`cluster.shard.apply.aborts`). Omitted if there are none.
     imported: the digest of the import that created the document (`cluster.shard.apply.imports`). Omitted if there was none.
     erased_ms: when the document was erased, if this is its tombstone and is to be purged. Omitted otherwise.
+    created_epoch: the epoch in which the document was last created (`cluster.shard.apply.incarnations`). Omitted if that was
+    epoch 1, or before log version 4.
     """
 
     format: int
@@ -98,6 +100,7 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     aborted_ms: tuple[int, ...] = ()
     imported: bytes = b""
     erased_ms: int = 0
+    created_epoch: int = 0
 
     @property
     def runs(self) -> bool:
@@ -184,7 +187,7 @@ class LiveDocument:
 
     pack: the archive object that holds a cold document's state and sessions. Only the code that applies entries or checks for
     divergence sees cold documents (see `DocumentCache.find`).
-    last_row, healed, aborted_ms, imported, erased_ms: see `DocumentCheckpoint`.
+    last_row, healed, aborted_ms, imported, erased_ms, created_epoch: see `DocumentCheckpoint`.
     heard: the deduplication table, or None until another document has sent a message.
 
     These fields are local to the node and are not part of the checkpoint:
@@ -211,6 +214,7 @@ class LiveDocument:
         "chain",
         "code_hash",
         "code_revision",
+        "created_epoch",
         "epoch",
         "epoch_floor",
         "erased_ms",
@@ -246,6 +250,7 @@ class LiveDocument:
     def __init__(self, document: DocumentId) -> None:
         self.id = document
         self.epoch = 0
+        self.created_epoch = 0
         self.epoch_floor = 0
         self.purged_epoch = 0
         self.erased_ms = 0
@@ -299,6 +304,7 @@ class LiveDocument:
         live.aborted_ms = record.aborted_ms
         live.imported = record.imported
         live.erased_ms = record.erased_ms
+        live.created_epoch = record.created_epoch
         live.take_sent(record)
         live.applied_through = live.replay_through = record.applied_through
         if record.runs:
@@ -470,6 +476,9 @@ class LiveDocument:
         """
         heard = ((), 0) if self.heard is None else (self.heard.stored(), self.heard.forgets)
         shown = self.show()
+        if self.created_epoch:
+            rare = (self.healed, self.aborted_ms, self.imported, self.erased_ms, self.created_epoch)
+            return (*heard, self.parting, shown or b"", "", None, *rare)
         if self.erased_ms:
             return (*heard, self.parting, b"", "", None, self.healed, self.aborted_ms, self.imported, self.erased_ms)
         if self.imported:

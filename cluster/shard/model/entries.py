@@ -49,6 +49,7 @@ class Rules(NamedTuple):
     imports: leaders may log imports.
     heals: leaders may log heals.
     purges: leaders may log purges, and the tombstone of an erased document records when it was erased.
+    pins: leaders may pin commands to an incarnation, and a document records the epoch of its creation.
     """
 
     keeps_keys: bool = True
@@ -65,9 +66,10 @@ class Rules(NamedTuple):
     imports: bool = True
     heals: bool = True
     purges: bool = True
+    pins: bool = True
 
 
-_RULES_3 = Rules(keeps_split_plans=False, isolates=False, imports=False, heals=False, purges=False)
+_RULES_3 = Rules(keeps_split_plans=False, isolates=False, imports=False, heals=False, purges=False, pins=False)
 _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
@@ -242,15 +244,18 @@ class Isolation(Struct, array_like=True, frozen=True):
 
 
 class ExtendedEntry(Entry, array_like=True, frozen=True):
-    """A log entry with the rarely used fields of log version 4.
+    """A log entry with the optional fields of log version 4.
 
     isolations: see `cluster.shard.isolations`. A leader logs an isolation after the isolated command, in an entry without
     commands. In the archive, the isolation is also recorded in the entry that contains the isolated command.
     floors: the floor of each space in which the entry may create or purge documents (`cluster.shard.model.floors`).
+    pins: the epoch of each pinned command, by offset (`cluster.shard.apply.incarnations`). It is not a field of `LogCommand`,
+    whose bytes replicas of different releases compare.
     """
 
     isolations: tuple[Isolation, ...] = ()
     floors: dict[str, Floor] = {}
+    pins: dict[int, int] = {}
 
 
 class _EntryTime(Struct, array_like=True, frozen=True):
@@ -358,6 +363,11 @@ def isolations_in(payload: bytes) -> tuple[Isolation, ...]:
 def floors_of(entry: Entry) -> dict[str, Floor]:
     """Return an entry's floors, by space."""
     return entry.floors if isinstance(entry, ExtendedEntry) else NO_ENTRIES
+
+
+def pins_of(entry: Entry) -> dict[int, int]:
+    """Return the epochs of an entry's pinned commands, by offset."""
+    return entry.pins if isinstance(entry, ExtendedEntry) else NO_ENTRIES
 
 
 def with_isolations(payload: bytes, *added: Isolation) -> bytes:

@@ -60,6 +60,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import (
     COMMANDS_MAX,
     ENTRY_BYTES_MAX,
+    RULES,
     SEED_BYTES,
     CommandKind,
     Entry,
@@ -68,6 +69,7 @@ from cluster.shard.model.entries import (
     encode_entry,
     is_document,
 )
+from cluster.shard.model.floors import Floor
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.traces import Traces
@@ -334,6 +336,7 @@ class Batcher:
             commands.append(command)
             origins.append((NOBODY, number))
         causes = [*own_causes]
+        pins: dict[int, int] = {}
         like: _Checked | None = None
         enough = self.cache.loads_enough()
         full = False
@@ -390,12 +393,14 @@ class Batcher:
                         origins.append((NOBODY, 0))
                         if upgrade.kind == CommandKind.UPGRADE:  # creations on first use come here too
                             size += UPGRADE_BYTES
+                if operation.pin:
+                    pins[len(commands)] = operation.pin
                 commands.append(command)
                 origins.append((stream, operation.id))
                 size += len(command.payload) + 128
                 if len(commands) >= self._commands_max or size >= ENTRY_BYTES_MAX:
-                    entries.append((self._encode(commands, origins, now_ms, causes), origins, commands))
-                    commands, origins, causes, size = [], [], [], 0
+                    entries.append((self._encode(commands, origins, now_ms, causes, pins), origins, commands))
+                    commands, origins, causes, pins, size = [], [], [], {}, 0
                     full = full or len(entries) == ENTRIES_AT_ONCE
                 full = full or self._decoded >= DECODED_AT_ONCE
             if before != (len(entries), len(commands)):
@@ -404,7 +409,7 @@ class Batcher:
             commands.append(upgrade)
             origins.append((NOBODY, 0))
         if commands:
-            entries.append((self._encode(commands, origins, now_ms, causes), origins, commands))
+            entries.append((self._encode(commands, origins, now_ms, causes, pins), origins, commands))
         return made
 
     def _failed(self, operation: Operation, error: Exception, now_ms: int) -> Reply:
@@ -483,7 +488,14 @@ class Batcher:
         origins: list[Origin] = [(NOBODY, 0)] * len(commands)
         return self._encode(commands, origins, now_ms), origins, commands
 
-    def _encode(self, commands: list[LogCommand], origins: list[Origin], now_ms: int, causes: list[Cause] = NO_ITEMS) -> bytes:
+    def _encode(
+        self,
+        commands: list[LogCommand],
+        origins: list[Origin],
+        now_ms: int,
+        causes: list[Cause] = NO_ITEMS,
+        pins: dict[int, int] = NO_ENTRIES,
+    ) -> bytes:
         limits, known = None, self._shared.metadata.settings.limits
         if known:
             limits = {space: known[space] for space in sorted({command.space for command in commands}) if space in known}
@@ -492,10 +504,11 @@ class Batcher:
         foreign = [cause for cause in newest(causes) if cause.start != self.cache.interval[0]] if causes else None
         seed = self._shared.entropy(SEED_BYTES)
         fields = (self._shared.metadata.semantics, now_ms, seed, commands, limits or None, traced, foreign)
+        floors: dict[str, Floor] = {}
         if self.cache.purged.floors or self.cache.proposed_floors:
             floors = self.cache.floors_to_log({command.space for command in commands if command.kind in _NEED_FLOOR})
-            if floors:
-                return encode_entry(ExtendedEntry(*fields, floors=floors))
+        if floors or (pins and RULES[self._shared.metadata.semantics].pins):
+            return encode_entry(ExtendedEntry(*fields, floors=floors, pins=pins or {}))
         return encode_entry(Entry(*fields))
 
     def _command(self, operation: Operation) -> LogCommand:
@@ -710,7 +723,7 @@ class Batcher:
         never = live is None or not live.epoch
         sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
         settled = name in self._deleting or operation.principal in self._creators.get(name, ())
-        if never and sends and not settled and self.creates_missing(*name):
+        if never and sends and not settled and not operation.pin and self.creates_missing(*name):
             # Do this even if another sender's creation is in flight. That one may be refused, for example by the gate.
             check_handler(operation.channel)
             code_hash = self.upgrades.code_for(*name)

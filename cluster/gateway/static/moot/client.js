@@ -4,6 +4,7 @@
 import { LiveDocument } from "./document.js";
 import { callAll } from "./editing.js";
 import { Gateways } from "./gateways.js";
+import { Incarnation } from "./incarnations.js";
 import { LiveQuery } from "./query.js";
 import { Refused, warn } from "./refused.js";
 import { bytesOf, Session } from "./session.js";
@@ -72,6 +73,7 @@ export class Client {
     this.rung = new Set();
     this.listeners = new Set();
     this.documents = new Map();
+    this.incarnations = new Map();
     this.watches = new Map();
     this.promises = new Map();
     this.intents = [];
@@ -138,6 +140,11 @@ export class Client {
     return this.documents.get(known);
   }
 
+  incarnation(name) {
+    if (!this.incarnations.has(name)) this.incarnations.set(name, new Incarnation());
+    return this.incarnations.get(name);
+  }
+
   /** Closes the client. Pending operations are rejected, although they may have executed. */
   close() {
     this.end({ reason: "OUTCOME_UNKNOWN", message: "the client is closed" });
@@ -178,7 +185,12 @@ export class Client {
         });
       }
       this.intents.push(intent);
-      this.promises.set(ticket, { resolve, reject, writes: !intent.read, signal, settle: (position) => document.settle(guess, position) });
+      const concluded = document.incarnation.track(intent, this.session.watches.get(document.watch)?.shown);
+      const settle = (position, error) => {
+        document.settle(guess, position);
+        concluded(position, error);
+      };
+      this.promises.set(ticket, { resolve, reject, writes: !intent.read, signal, settle });
       if (guess) {
         document.guesses.push(guess);
         document.redraw();
@@ -216,7 +228,7 @@ export class Client {
     const promise = this.promises.get(ticket);
     if (!promise) return;
     this.promises.delete(ticket);
-    promise.settle(error ? undefined : position);
+    promise.settle(error ? undefined : position, error);
     if (error) promise.reject(error.reason === "WITHDRAWN" ? promise.signal.reason : new Refused(error));
     else promise.resolve({ value: payload, position });
     this.ring(this.listeners);
@@ -445,7 +457,10 @@ export class Client {
       this.gateways.forget(link.url);
       return this.lost(link);
     }
-    if (isOther) this.step({ type: "moved" }); // the page's own address leads there now
+    if (isOther) {
+      this.step({ type: "moved" }); // the page's own address leads there now
+      for (const incarnation of this.incarnations.values()) incarnation.epoch = 0;
+    }
     this.cluster = cluster;
     if (time) this.start = time - now();
     this.gateways.learn(this.addresses(gateways));

@@ -28,6 +28,7 @@ export class LiveDocument {
     this.client = client;
     this.space = name.slice(0, slash);
     this.key = name.slice(slash + 1);
+    this.incarnation = client.incarnation(name);
     this.arguments = wanted;
     this.version = 0;
     this.guesses = [];
@@ -207,6 +208,7 @@ export class LiveDocument {
   take({ watch, delta }) {
     this.base = inOrder(delta.view ?? applyPatch(this.base, delta.patch));
     this.position = { epoch: 0, index: 0, ...delta.position };
+    this.incarnation.saw(this.position);
     this.error = undefined;
     if (delta.code) this.client.runs(this, delta.code);
     if ((delta.arguments ?? 0) === this.asked?.version) this.asked.resolve();
@@ -233,6 +235,7 @@ export class LiveDocument {
     this.client.watches.delete(this.watch);
     this.watch = undefined;
     this.held = [];
+    this.incarnation.failed(error);
     this.error = new Refused(error);
     this.asked?.reject(this.error);
     this.client.ring(this.listeners);

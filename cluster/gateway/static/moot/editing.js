@@ -4,9 +4,11 @@
 // At most one edit is in flight, and later input is batched into the next one. Offsets count UTF-16 code units, as in editors.
 
 import { isPair, unitsAfter } from "./patch.js";
+import { Refused } from "./refused.js";
 import { applied, carry, changeOf, difference, LocalText, points, spliceOf } from "./text.js";
 
 const UNDO_MAX = 1000;
+const REWOUND = { reason: "POSITION_REWOUND", message: "the text was replaced", applied: "no" };
 
 /** Makes an uncaught error of the page of it. */
 export const report = (error) => setTimeout(() => { throw error; });
@@ -31,9 +33,11 @@ export class TextEditing {
    * channel: the message that accepts {patches: [{at, delete, insert}], base} in addition to `parameters`.
    * local: the local copy of the text, once it has loaded.
    * held: the steps that are deferred during an IME composition.
+   * sending: the number of edits in flight, including those of earlier epochs.
+   * lost: the error to report for input that a new epoch has discarded, unless an edit in flight reveals the cause.
    */
   constructor(document, path, channel, parameters) {
-    Object.assign(this, { document, path, channel, parameters, epoch: 0 });
+    Object.assign(this, { document, path, channel, parameters, epoch: 0, sending: 0 });
     this.pointer = path.map((step) => `/${step.replace(/~/g, "~0").replace(/\//g, "~1")}`).join("");
     this.listeners = new Set();
     this.bound = new Set(); // the same for elements, which are told of own changes too
@@ -110,6 +114,7 @@ export class TextEditing {
         this.show(() => this.local.changed(index, text, this.splicesOf(patch)));
       } else {
         const before = this.text ?? "";
+        if (this.local?.waiting.length) this.lost = new Refused(REWOUND);
         this.local = new LocalText(text, index); // the document begins, or begins anew
         this.epoch = epoch;
         this.done = [];
@@ -133,16 +138,20 @@ export class TextEditing {
     const patches = splices.map(([at, remove, insert]) => ({ at, delete: remove, insert }));
     const write = { send: { channel: this.channel, payload: { ...this.parameters, patches, base: local.base } } };
     let conclude;
+    this.sending++;
     try {
-      const { position } = await this.document.client.submit(this.document, { write });
+      const { position } = await this.document.client.submit(this.document, { write, epoch: this.epoch });
       conclude = () => local.answered(position.index ?? 0);
     } catch (error) {
       const [, earliest] = error.name === "StaleEdit" ? error.arguments : [];
       if (typeof earliest !== "number") return this.fail(error);
       conclude = () => local.refused(earliest);
+      if (local !== this.local) this.lost = error;
+    } finally {
+      this.sending--;
     }
     this.later(() => {
-      if (local !== this.local) return;
+      if (local !== this.local) return this.settle();
       this.show(conclude);
       this.push();
     });
@@ -155,7 +164,8 @@ export class TextEditing {
   }
 
   settle() {
-    if (!this.error && (this.held || !this.local?.settled)) return;
+    if (!this.error && !this.sending && this.lost) return this.fail(this.lost);
+    if (!this.error && (this.sending || this.held || !this.local?.settled)) return;
     for (const { resolve, reject } of this.waiting.splice(0)) this.error ? reject(this.error) : resolve();
   }
 

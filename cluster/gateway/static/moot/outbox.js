@@ -5,8 +5,8 @@
 // resent under a different number.
 
 /**
- * The stored records of one page's pending writes. A record is {id: [outbox, place], space, key, write}, and gains {session,
- * sequence, cluster} when the write is sent.
+ * The stored records of one page's pending writes. A record is {id: [outbox, place], space, key, write, epoch}, and gains
+ * {session, sequence, cluster} when the write is sent.
  */
 export class Outbox {
   /** name: no other page ever has the same. */
@@ -18,8 +18,8 @@ export class Outbox {
     for (const { waiting } of session.documents.values()) for (const { intent } of waiting) this.add(intent);
   }
 
-  add({ ticket, space, key, write }) {
-    const record = { id: [this.name, ticket], space, key, write };
+  add({ ticket, space, key, write, epoch }) {
+    const record = { id: [this.name, ticket], space, key, write, epoch };
     this.records.set(ticket, record);
     return record;
   }
@@ -64,10 +64,10 @@ export class Outbox {
   restored(tickets) {
     const events = new Map();
     for (const ticket of tickets) {
-      const { space, key, write, session, sequence } = this.records.get(ticket);
+      const { space, key, write, epoch, session, sequence } = this.records.get(ticket);
       const name = JSON.stringify([session, space, key]);
       if (!events.has(name)) events.set(name, { type: "restored", space, key, session, sent: [], waiting: [] });
-      events.get(name)[session ? "sent" : "waiting"].push({ ticket, space, key, write, sequence });
+      events.get(name)[session ? "sent" : "waiting"].push({ ticket, space, key, write, epoch, sequence });
     }
     for (const { sent } of events.values()) sent.sort((one, other) => one.sequence - other.sequence);
     return [...events.values()];

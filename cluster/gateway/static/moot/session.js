@@ -5,7 +5,8 @@
 // - Every operation gets exactly one result. Writes to a document execute in order, each at most once.
 // - After a reconnect, unacknowledged writes are resent with their sequence numbers, and watches resume from their positions.
 // - The positions that the page observes for a document never decrease.
-// Only the event `restored`, with which offline.js resumes the writes of an earlier page, has no counterpart in Python.
+// Only the event `restored`, with which offline.js resumes the writes of an earlier page, and lazy pins (incarnations.js) have no
+// counterpart in Python.
 
 const UNWATCH_RESERVE = 64;
 const FORGOTTEN_MAX = 3;
@@ -243,7 +244,7 @@ export class Session {
     this.jitter = jitter;
     this.session = makeSession();
     this.limits = { ...LIMITS };
-    this.lastId = this.queued = 0;
+    this.lastId = this.queued = this.connections = 0;
     this.documents = new Map();
     this.ready = new Set();
     this.busy = new Set();
@@ -313,6 +314,7 @@ export class Session {
       this.queued++;
       const document = this.document(intent);
       const pending = { intent, document, attempts: 0, patience: 1 };
+      if (intent.isLazy) pending.unpinnedOn = this.connections; // if this connection is lost already, the pin always applies
       if (!intent.write) {
         this.reads.push(pending);
       } else {
@@ -421,6 +423,7 @@ export class Session {
   /** A connection is open, for the session `this.session`. No frame of an earlier one can arrive any more. */
   opened({ limits }) {
     this.connected = true;
+    this.connections++;
     Object.assign(this.limits, limits);
     this.named = this.session;
     this.frames = [];
@@ -701,7 +704,8 @@ export class Session {
     pending.attempts++;
     pending.sentAt = this.now;
     this.inFlight.set(id, pending);
-    this.add(operation(id, pending.document, wanted), session);
+    const epoch = pending.unpinnedOn !== this.connections && pending.intent.epoch;
+    this.add(operation(id, pending.document, epoch ? { ...wanted, epoch } : wanted), session);
     const parent = pending.intent.traceparent;
     if (parent) (this.frames.at(-1).traces ??= []).push({ operation: id, parent });
   }

@@ -34,7 +34,7 @@ export class Written {
     const waiting = [...writes, ...session.reads.filter(({ intent }) => intent.add)].filter(({ attempts }) => !attempts);
     if (!waiting.length || (!written && keyOf(client) in sessionStorage)) return; // somebody else's messages wait there
     const by = client.principal || written?.by;
-    const messages = waiting.map(({ intent: { space, key, write, add } }) => ({ document: `${space}/${key}`, write, add }));
+    const messages = waiting.map(({ intent: { space, key, write, add, epoch } }) => ({ document: `${space}/${key}`, write, add, epoch }));
     try {
       sessionStorage.setItem(keyOf(client), JSON.stringify({ by, messages }));
     } catch {
