@@ -76,7 +76,7 @@ async def test_a_python_editor_does_not_edit_the_next_document(address: str) -> 
         await sheet.create()
         editor = await sheet.edit_text("body").__aenter__()
         recreated = asyncio.gather(sheet.delete(), sheet.create())  # the edit follows them before any response arrives
-        editor.insert(0, "old")
+        asyncio.get_running_loop().call_soon(editor.insert, 0, "old")
         await recreated
         with pytest.raises((DocumentDeleted, PositionRewound)):
             await editor.__aexit__(None, None, None)
