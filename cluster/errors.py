@@ -192,6 +192,7 @@ class InvalidRequest(RejectedError):
     sequence, acked_through: the request's sequence number, and the number up to which the client has acknowledged replies. They
         are present if they contradict each other.
     ahead_ms: how far ahead the client's clock is, if the timestamp in its session ID is in the future.
+    header: the HTTP header that the request lacks.
     """
 
 

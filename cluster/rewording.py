@@ -22,6 +22,9 @@ REWORDED: Final = {
         "the body does not fit {}": "the body does not match {}",
         "{} is no whole number": "{} is not an integer",
         "a % of the form is followed by something else than two hexadecimal digits": "the form has an invalid percent-encoding",
+        "a media type is like image/png, in lower case, of at most {} characters": (
+            "a file in a form must have a media type such as image/png, of at most {} characters"
+        ),
         "a form with files begins with its boundary": "a multipart form must begin with its boundary",
         "a form has at most {} parts, and ends with its boundary": (
             "a multipart form must have at most {} parts and end with its boundary"

@@ -8,6 +8,7 @@ from cluster.core.archiving.files import FileShipper, _Shipment
 from cluster.core.archiving.lost_files import LostFiles
 from cluster.shard.assembly import _Voters
 from cluster.shard.model.files import Files
+from cluster.shard.model.uploads import Uploads
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import RequestTracker
@@ -19,6 +20,11 @@ MUTANTS, mutant = collector()
 @mutant("a command names a file before a majority has it", UPLOADS)
 def named_before_a_majority_has_it(patch: Patch) -> None:
     patch.set(_Voters, "hold", lambda voters, upload: True)
+
+
+@mutant("a leader takes the first size of a streamed upload as final", UPLOADS)
+def streamed_upload_never_grows(patch: Patch) -> None:
+    patch.set(Uploads, "is_growing", lambda uploads, operation: False)
 
 
 @mutant("a file goes with the command that names it no more, while the stored record still does", UPLOADS)

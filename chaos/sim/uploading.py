@@ -43,6 +43,8 @@ COPIED: Final = 0.3
 TAKEN_DOWN: Final = 0.6
 HASTY: Final = 0.5
 """Share of clients that attach their file without waiting for it to be durable."""
+STREAMED: Final = 0.5
+"""Share of uploads whose size is known only at their last chunk."""
 LATE: Final = frozenset(("UNKNOWN_DOCUMENT", "UNKNOWN_SPACE", "UNKNOWN_BLOB"))
 """Errors from a partitioned leader that does not know the document yet."""
 AGAIN_MS: Final = 20.0
@@ -58,6 +60,7 @@ class Uploading(Observer):
         super().__init__(world)
         self.needed = world.scenario.uploads
         self._source = world.streams.named("uploading")
+        self._streaming = world.streams.named("streamed uploads")
         self._open = 0
         self.hashes: list[str] = []
         """The hashes of all uploaded files."""
@@ -105,6 +108,7 @@ class Uploading(Observer):
     def _upload(self, key: str, name: str, data: bytes) -> None:
         """Upload a file, from the beginning."""
         upload = self._source.randbytes(16).hex()
+        streamed = self._streaming.random() < STREAMED
         offsets = iter([-1, *range(0, len(data), PART_BYTES), *([] if self._source.random() < HASTY else [len(data)])])
 
         def bring(reply: Reply | None = None) -> None:
@@ -120,7 +124,8 @@ class Uploading(Observer):
                 return
             part = data[offset : offset + PART_BYTES] if offset >= 0 else b""
             operation = self._operation(Kind.UPLOAD, key, upload, part)
-            operation.size, operation.offset = len(data), offset
+            known = min(len(data), max(offset, 0) + PART_BYTES + 1) if streamed else len(data)
+            operation.size, operation.offset = known, offset
             self._ask(operation, bring, partial(self._upload, key, name, data))
 
         bring()

@@ -12,7 +12,8 @@ from typing import Any, BinaryIO, Final
 
 import msgspec
 
-from cluster.documents.state.blob import BLOB_BYTES_MAX, DEFAULT_MEDIA_TYPE, UPLOAD_DIGITS, Blob, uploaded_blob
+from cluster.documents.state.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS, Blob, uploaded_blob
+from cluster.documents.state.media_types import DEFAULT_MEDIA_TYPE, normalized
 from cluster.errors import InvalidRequest, UploadLost
 
 PART_BYTES: Final = BLOB_BYTES_MAX
@@ -59,6 +60,7 @@ async def uploaded(
     send: sends one chunk, in the format of `Read.upload`, and returns the response.
     Raises the errors of `send`, and InvalidRequest if the gateway is too old to support uploads.
     """
+    media_type = normalized(media_type)  # reject an invalid type before the file is sent
     try:
         start = source.tell()
         size = source.seek(0, io.SEEK_END) - start

@@ -20,6 +20,7 @@ stores the outcomes. It depends only on the types in that file.
     source.py           helpers for parsing and inspecting author source code
     refusal.py          the exceptions that represent refusals in clients and tests
     canonical_json.py   strict JSON decoding and canonical encoding
+    header_parameters.py   a parser for the parameters of media types and multipart headers
 
 To follow a class from deployment to its first command, read deploy/ (its module list is in pipeline order),
 declaration/class_reader.py, execution/program.py, and `run` in execution/instance.py.

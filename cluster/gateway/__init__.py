@@ -42,6 +42,7 @@ with `events.py` and writes it.
 | `http_service.py` | assembles the HTTP and WebSocket handlers |
 | `http_ranges.py` | range requests |
 | `http_files.py` | streaming uploads and downloads of large files |
+| `upload_body.py` | reads the body of an upload in chunks |
 | `http_server.py`, `http_connection.py` | the HTTP server, and one HTTP/1.1 connection |
 | `http_health.py` | `/-/live` and `/-/ready` |
 | `http_metrics.py` | `/-/metrics` in a secure cluster |

@@ -44,7 +44,8 @@ from cluster.documents.http.response_headers import response_of
 from cluster.documents.http.routes import ADD, BLOB, RESERVED_IN_NEWER_CODE, TOKEN
 from cluster.documents.http.static_files import STATIC
 from cluster.documents.runtime import HTTP_CHANNEL, PAGE_CHANNEL
-from cluster.documents.state.blob import PICTURES, PLAYED, is_blob_hash
+from cluster.documents.state.blob import is_blob_hash
+from cluster.documents.state.media_types import inline_type
 from cluster.documents.views.indexes import Question
 from cluster.errors import (
     ClusterError,
@@ -61,7 +62,7 @@ from cluster.gateway import audit
 from cluster.gateway.calls import Identity
 from cluster.gateway.codec import ShownFile, add_operation, find_operation, shown_blob
 from cluster.gateway.grpc_errors import FailedCall, internal_failure
-from cluster.gateway.guard import STRANGER, Receive, Rules, Scope, Send, discard_body
+from cluster.gateway.guard import STRANGER, Receive, Rules, Scope, Send
 from cluster.gateway.http_errors import HIDDEN, NOT_FOUND, Answer, Headers, answer_to, error_answer
 from cluster.gateway.http_files import PATH as UPLOAD_PATH
 from cluster.gateway.http_files import Calls, HttpFiles, Outcome
@@ -72,6 +73,7 @@ from cluster.gateway.identity import PLAIN_TOKEN, PRINCIPAL_METADATA, key_of_cal
 from cluster.gateway.limits import IDEMPOTENCY_KEY_BYTES_MAX
 from cluster.gateway.stream_token import StreamToken
 from cluster.gateway.token_identity import MISSING, SCHEME, TOKEN_METADATA, TokenIdentity
+from cluster.gateway.upload_body import UploadBody
 from cluster.gateway.websocket_sessions import PATH as SESSION_PATH
 from cluster.http2.asgi import send_whole
 from cluster.http2.protocol import peer_name
@@ -202,15 +204,14 @@ class HttpEdge:
     async def _upload(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle an upload. If it is rejected, drain the body, which the client may still be sending."""
         headers = _headers(scope["headers"])
-        refused = False
+        body = UploadBody(headers, receive)
         try:
             space, key, _ = _split_path(scope["raw_path"])
             principal, _ = self._principal(scope, headers, _query(scope["query_string"]), space)
-            answer = await self._files.take(DocumentId(space, key), principal, headers, receive, scope.get(STRANGER))
+            answer = await self._files.take(DocumentId(space, key), principal, headers, body, scope.get(STRANGER))
         except Exception as error:
-            refused, answer = True, answer_to_error(scope, error)
-        if refused and "expect" not in headers:
-            await discard_body(receive)
+            answer = answer_to_error(scope, error)
+        await body.discard()
         await send_whole(send, *answer)
 
     async def _send_file(self, scope: Scope, file: _LargeFile, send: Send) -> None:
@@ -572,8 +573,8 @@ def _blob_headers(hash: str, media_type: str, size: int) -> Headers:
     Everything else is a download, because a script or page would run with the privileges of the document's own pages.
     """
     headers = [(b"etag", b'"%b"' % hash.encode()), (b"cache-control", b"private, no-cache")]
-    if media_type in PICTURES or media_type in PLAYED:
-        headers.append((b"content-type", media_type.encode("ascii")))
+    if inline := inline_type(media_type):
+        headers.append((b"content-type", inline.encode("ascii")))
     else:
         name = f'attachment; filename="{hash[:12]}"'.encode()
         headers += [(b"content-type", b"application/octet-stream"), (b"content-disposition", name)]

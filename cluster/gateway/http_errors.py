@@ -53,6 +53,7 @@ STATUSES: Final[dict[type[errors.ClusterError], int]] = {
 }
 TOO_LARGE_STATUSES: Final = {"request_path_bytes_max": 414, "request_query_bytes_max": 414, "request_header_bytes_max": 431}
 """The status codes for TooLarge, by the name of the limit."""
+CONTENT_LENGTH: Final = "content-length"
 NEXT: Final[dict[type[errors.ClusterError], str]] = {
     errors.Unauthenticated: "identify yourself with the header `moot-principal: alice@acme` or with ?as=alice@acme",
     errors.PermissionDenied: "use http://127.0.0.1 or http://localhost from this machine; a proxy must forward `Host`",
@@ -110,6 +111,8 @@ def status_of(failure: Failure) -> int:
         return TOO_LARGE_STATUSES.get(failure.details.get("limit", ""), STATUSES[errors.TooLarge])
     if failure.reason == errors.HandlerRefused.reason and failure.details.get("name") == BadRequest.__name__:
         return 400
+    if failure.reason == errors.InvalidRequest.reason and failure.details.get("header") == CONTENT_LENGTH:
+        return 411
     if failure.reason == errors.UnknownRoute.reason and failure.details.get("allow"):
         return 405
     if failure.reason == errors.OutcomeUnknown.reason and "key" in failure.details:

@@ -3,7 +3,8 @@
     POST, PUT /SPACE/KEY/-upload    uploads a file, and returns the reference to use in a message
     GET /SPACE/KEY/-blob/HASH       downloads a file, or a range of it, if the caller's view references it
 
-The document's leader approves an upload before its first byte is read. Buffered chunks count toward the `Unfinished` budget.
+The document's leader approves an upload before its first byte is read. Without a Content-Length, it does so after the first
+chunk, and checks the limits again as the file grows. Buffered chunks count toward the `Unfinished` budget.
 """
 
 from __future__ import annotations
@@ -17,11 +18,13 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from cluster.documents.http.routes import UPLOAD
-from cluster.documents.state.blob import BLOB_BYTES_MAX, DEFAULT_MEDIA_TYPE, UPLOAD_DIGITS, check_media_type
+from cluster.documents.state.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS
+from cluster.documents.state.media_types import normalized
 from cluster.errors import InvalidRequest
 from cluster.gateway.grpc_errors import FailedCall
-from cluster.gateway.guard import Receive, Send, crowded
-from cluster.gateway.http_errors import Answer, Headers
+from cluster.gateway.guard import Send, crowded
+from cluster.gateway.http_errors import CONTENT_LENGTH, Answer, Headers
+from cluster.gateway.upload_body import PART_TIMEOUT_S, UploadBody
 from cluster.http2.unfinished import Client, Unfinished
 from cluster.http2.untaken import HELD
 from cluster.ids import DocumentId
@@ -46,8 +49,6 @@ class Calls(Protocol):
 
 
 PATH: Final = f"/{UPLOAD}"
-PART_TIMEOUT_S: Final = 30.0
-"""How long a client may take to send one chunk, or to make progress in reading one."""
 HERE_MS: Final = 200.0
 """How long to wait for a chunk on the local replica, which may still be fetching it, before asking the leader."""
 SENT_BYTES: Final = 64 * 1024
@@ -65,66 +66,64 @@ class HttpFiles:
         self._unfinished = unfinished
 
     async def take(
-        self, document: DocumentId, principal: str, headers: Mapping[str, str], receive: Receive, stranger: Client | None
+        self, document: DocumentId, principal: str, headers: Mapping[str, str], body: UploadBody, stranger: Client | None
     ) -> Answer:
         """Receive an uploaded file. Raises ClusterError or FailedCall."""
-        length = headers.get("content-length", "")
-        if not length.isdecimal() or len(length) > 15:
-            raise InvalidRequest("an upload must have a valid Content-Length header")
-        size, media_type = int(length), headers.get("content-type", "").lower() or DEFAULT_MEDIA_TYPE
-        if media_type.startswith("multipart/form-data"):  # the form's framing would be stored with the file
-            raise InvalidRequest("the body must be the file itself, not a form: use curl -T FILE instead of curl -F")
+        size = body.declared_size()
         try:
-            check_media_type(media_type)
+            media_type = normalized(headers.get("content-type", "").lower())
         except ValueError as error:
             raise InvalidRequest(f"Content-Type: {error}") from None
+        if media_type.startswith("multipart/form-data"):  # the form's framing would be stored with the file
+            raise InvalidRequest("the body must be the file itself, not a form: use curl -T FILE instead of curl -F")
         if not self._unfinished.enter(stranger):
             raise crowded()
         try:
-            if size <= BLOB_BYTES_MAX:
-                data = await self._body(receive, stranger, bytearray(), size)
-                return _named({"data": base64.b64encode(data).decode(), "media_type": media_type})
-            return _named(await self._upload(document, principal, size, receive, stranger) | {"media_type": media_type})
+            return _named(await self._upload(document, principal, size, body, stranger) | {"media_type": media_type})
         finally:
             self._unfinished.leave(stranger)
 
     async def _upload(
-        self, document: DocumentId, principal: str, size: int, receive: Receive, stranger: Client | None
+        self, document: DocumentId, principal: str, size: int | None, body: UploadBody, stranger: Client | None
     ) -> dict[str, Any]:
-        upload, early = secrets.token_hex(UPLOAD_DIGITS // 2), bytearray()
+        """Return a small file's data, or send a large file to the leader and return its reference."""
+        upload, offset, chunk = secrets.token_hex(UPLOAD_DIGITS // 2), 0, b""
 
-        async def bring(offset: int, data: bytes = b"") -> Reply:
+        async def read() -> bytes:
+            return await self._read(body, PART_BYTES if size is None else min(PART_BYTES, size - offset), stranger)
+
+        async def bring(at: int, data: bytes = b"") -> Reply:
             operation = Operation(0, Kind.UPLOAD.value, *document, principal, upload, data)
-            operation.size, operation.offset = size, offset
+            operation.size, operation.offset = size or body.received, at
             return await self._run(operation)
 
+        if size is None or size <= BLOB_BYTES_MAX:
+            chunk = await read()
+            if body.received <= BLOB_BYTES_MAX:
+                return {"data": base64.b64encode(chunk).decode()}
         await bring(-1)
-        for offset in range(0, size, PART_BYTES):
-            await bring(offset, await self._body(receive, stranger, early, min(PART_BYTES, size - offset)))
-        told: dict[str, Any] = msgspec.json.decode((await bring(size)).payload)
+        try:
+            while offset < (size or body.received):
+                chunk = chunk or await read()
+                await bring(offset, chunk)
+                offset, chunk = offset + len(chunk), b""
+        except FailedCall as error:
+            if size is None and error.failure.reason == InvalidRequest.reason:
+                raise _length_required() from None
+            raise
+        told: dict[str, Any] = msgspec.json.decode((await bring(offset)).payload)
+        if told["size"] != offset:
+            raise _length_required()
         return told
 
-    async def _body(self, receive: Receive, stranger: Client | None, early: bytearray, size: int) -> bytes:
-        """Read the next `size` bytes of a body. Raises InvalidRequest if the body ends early or stalls.
-
-        early: a buffer that carries excess bytes from one call to the next.
-        """
-        if not self._unfinished.hold(stranger, size):
+    async def _read(self, body: UploadBody, reserved: int, stranger: Client | None) -> bytes:
+        """Read the next chunk, with `reserved` bytes of the budget."""
+        if not self._unfinished.hold(stranger, reserved):
             raise crowded()
         try:
-            async with asyncio.timeout(PART_TIMEOUT_S):
-                while len(early) < size:
-                    message = await receive()
-                    early += message.get("body", b"")
-                    if len(early) < size and not message.get("more_body", False):
-                        raise InvalidRequest("the request body is incomplete")
-        except TimeoutError:
-            raise InvalidRequest("timed out waiting for the request body") from None
+            return await body.read()
         finally:
-            self._unfinished.release(stranger, size)
-        data = bytes(early[:size])
-        del early[:size]
-        return data
+            self._unfinished.release(stranger, reserved)
 
     async def send(
         self, document: DocumentId, hash: str, answer: tuple[int, Headers], extent: range, send: Send, stranger: Client | None
@@ -181,6 +180,11 @@ async def _send_on(data: bytes, send: Send) -> None:
         async with asyncio.timeout(PART_TIMEOUT_S):
             piece = data[start : start + SENT_BYTES]
             await send({"type": "http.response.body", "body": piece, "more_body": True, HELD: len(data)})
+
+
+def _length_required() -> InvalidRequest:
+    """The error for a leader of release 0.3, which takes the first size as final, and rejects or ignores later bytes."""
+    return InvalidRequest("a large upload needs a Content-Length until all nodes run release 0.4", header=CONTENT_LENGTH)
 
 
 def _named(value: dict[str, Any]) -> Answer:

@@ -153,7 +153,7 @@ class Operation(Struct, array_like=True, gc=False):
 
     # UPLOAD: a chunk of a file for a document. `upload` is a secret with which the uploader later refers to the file, and
     # `size` is the size of the file. `offset` is the chunk's offset; -1 asks whether the upload is allowed. A final empty chunk
-    # is acknowledged once the file is durable.
+    # is acknowledged once the file is durable. While the size is unknown, `size` is a lower bound beyond the chunk's end.
     upload = cast(str, _Alias("channel"))
     size = cast(int, _Alias("credit"))
     offset = cast(int, _Alias("index"))

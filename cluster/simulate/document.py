@@ -41,7 +41,8 @@ from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import Blob, BlobReference, Record, Refused
 from cluster.documents.state.annotations import json_form
-from cluster.documents.state.blob import BLOB_BYTES_MAX, DEFAULT_MEDIA_TYPE, as_sent, downloaded, uploaded_blob
+from cluster.documents.state.blob import BLOB_BYTES_MAX, as_sent, downloaded, uploaded_blob
+from cluster.documents.state.media_types import DEFAULT_MEDIA_TYPE
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, Question
 from cluster.errors import (
     ClusterError,

@@ -44,7 +44,8 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from cluster.documents.state.blob import PICTURES, is_blob_hash
+from cluster.documents.state.blob import is_blob_hash
+from cluster.documents.state.media_types import inline_type
 from cluster.errors import (
     ClusterError,
     InvalidRequest,
@@ -311,8 +312,8 @@ class DevelopmentServer:
             raise InvalidRequest("a blob hash must have 64 hexadecimal digits")
         arguments = request.query_params.get("arguments", "").encode()
         data, media_type = self._node.blob(who, self._document(request), hash, arguments)
-        if media_type in PICTURES:
-            return Response(data, media_type=media_type)
+        if inline := inline_type(media_type):
+            return Response(data, media_type=inline)
         headers = {"content-disposition": f'attachment; filename="{hash[:12]}"'}
         return Response(data, media_type="application/octet-stream", headers=headers)
 

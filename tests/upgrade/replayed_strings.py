@@ -35,7 +35,11 @@ OUTSIDE_HANDLERS = ("documents/state/operator_patch.py", "documents/state/patch.
 """The exceptions to `HANDLER_RUNTIME`. No handler can catch their errors: an invalid repair is rejected without an outcome, and
 an invalid patch from a WebAssembly guest fails the command, whose answer then holds only an error ID."""
 
-PARTS_OF_REFUSALS = {"documents/http/multipart.py": "", "documents/http/requests.py": "_misfit"}
+PARTS_OF_REFUSALS = {
+    "documents/http/multipart.py": "",
+    "documents/http/multipart_format3.py": "",
+    "documents/http/requests.py": "_misfit",
+}
 """Code that builds parts of a `BadRequest` message: a function, or the whole module."""
 
 READABLE = {"KeyError", "AssertionError", "StopIteration", "InvalidName", "BadRequest", "FlowBlocked"}

@@ -2,6 +2,7 @@
 
 requests.py           Request and Response, and their JSON encoding for transport and the log
 multipart.py          a parser for HTML forms with files
+multipart_format3.py  its predecessor, for code deployed by release 0.3
 routes.py             routes requests to `@read.http` and `@on.http` handlers
 conditions.py         conditional requests (If-None-Match)
 get_requests.py       serves GET requests from read handlers and static files

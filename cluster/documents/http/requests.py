@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar, get_origin, overload
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.newer_values import without_unknown
-from cluster.documents.http.multipart import SentFile, parts_of
+from cluster.documents.http import multipart, multipart_format3
 from cluster.documents.meter import METER, charge, charge_items, check_newer
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.messages import AUTHORED
@@ -174,12 +174,12 @@ class Request:
         check_newer(3)
         return {name: part.file for name, part in self._parts().items() if not isinstance(part, str)}
 
-    def _parts(self) -> dict[str, str | SentFile]:
+    def _parts(self) -> dict[str, str | multipart.SentFile]:
         if self.media_type != MULTIPART_MEDIA_TYPE:
             raise BadRequest(f"the body is no form with files: {self.media_type or 'it has no media type'}")
         charge(len(self.body))
         try:
-            return parts_of(self.body)
+            return multipart.parts_of(self.body) if METER.semantics >= 4 else multipart_format3.parts_of(self.body)
         except ValueError as error:
             raise BadRequest(str(error)) from None
 

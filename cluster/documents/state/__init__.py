@@ -14,6 +14,7 @@
     tally.py            Tally: a counter that many clients increment
     text.py splices.py  Text: a collaboratively edited string, and its operational transformation
     blob.py             Blob: a content-addressed file
+    media_types.py      normalizes the media types of blobs, and lists those that are served inline
     node.py             Node: the base class of mutable values, with their parent and the lifetime of their handles
     places.py           tracks the locations of mutable values while a command stores, removes or aliases them
     iterables.py        meters the iterables that authors pass to containers

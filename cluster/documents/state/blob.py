@@ -26,7 +26,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from cluster.documents.meter import METER, charge_items
+from cluster.documents.meter import METER, charge_items, charge_visited
+from cluster.documents.state.media_types import DEFAULT_MEDIA_TYPE, MEDIA_TYPE_CHARACTERS_MAX, is_storable, normalized
 from cluster.documents.state.node import Node
 from cluster.documents.state.scalars import BytesType
 from cluster.documents.state.types import Schema, StateType, expected
@@ -37,26 +38,11 @@ BLOB_BYTES_MAX: Final = 256 * 1024
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024
 """The largest file size that a space can allow. Most spaces allow much less."""
 UPLOAD_DIGITS: Final = 32
-MEDIA_TYPE_CHARACTERS_MAX: Final = 127
-DEFAULT_MEDIA_TYPE: Final = "application/octet-stream"
 HASH_DIGITS: Final = 64
-PICTURES: Final = frozenset({"image/png", "image/jpeg", "image/gif", "image/webp", "image/avif"})
-"""The media types that a browser displays and cannot execute. Every other type is served as a download."""
-PLAYED: Final = frozenset(
-    (
-        *[f"audio/{kind}" for kind in ("aac", "flac", "mp4", "mpeg", "ogg", "wav", "webm")],
-        "video/mp4",
-        "video/ogg",
-        "video/webm",
-    )
-)
-"""The audio and video media types, which a browser plays only if they are served with their real type."""
 BLOB_FORMAT: Final = "blob"
 """The `format` of a blob in JSON Schema."""
 
 _BYTES: Final = BytesType("bytes")
-_TOKEN = r"[a-z0-9][a-z0-9!#$&^_.+-]*"
-_MEDIA_TYPE: Final = re.compile(rf"{_TOKEN}/{_TOKEN}(; ?{_TOKEN}=[A-Za-z0-9!#$&^_.+-]+)*\Z", re.ASCII)
 _HASH: Final = re.compile(rf"[0-9a-f]{{{HASH_DIGITS}}}\Z", re.ASCII)
 _UPLOAD: Final = re.compile(rf"[0-9a-f]{{{UPLOAD_DIGITS}}}\Z", re.ASCII)
 _REFERENCE_SIZE: Final = 5 + sum(len(name) for name in ("hash", "size", "media_type")) + HASH_DIGITS + 5 + 9
@@ -67,11 +53,19 @@ def check_media_type(text: object) -> str:
     """Raise TypeError or ValueError unless `text` is a lower-case media type, such as image/png."""
     if type(text) is not str:
         raise expected("a media type as text", text)
-    if len(text) > MEDIA_TYPE_CHARACTERS_MAX or not _MEDIA_TYPE.match(text):
+    if not is_storable(text):
         raise ValueError(
             f"a media type must be lower case, such as image/png, and have at most {MEDIA_TYPE_CHARACTERS_MAX} characters"
         )
     return text
+
+
+def _accepted_media_type(text: object) -> str:
+    """Like `check_media_type`, but normalize other spellings, except for code that predates bundle format 4."""
+    if METER.semantics >= 4 and type(text) is str and not is_storable(text):
+        charge_visited(len(text))
+        return normalized(text)
+    return check_media_type(text)
 
 
 def is_blob_hash(text: str) -> bool:
@@ -142,7 +136,7 @@ class Blob(BlobReference):
             raise expected("bytes", data)
         if len(data) > BLOB_BYTES_MAX:
             raise ValueError(f"a blob must be at most {BLOB_BYTES_MAX} bytes, not {len(data)}")
-        check_media_type(media_type)
+        media_type = _accepted_media_type(media_type)
         charge_items(len(data))
         _put(self, hashlib.sha256(data).hexdigest(), len(data), media_type)
         _set_data(self, data)
@@ -165,7 +159,7 @@ _set_upload = vars(Blob)["_upload"].__set__
 
 def uploaded_blob(hash: str, size: int, media_type: str, upload: str) -> Blob:
     """Return a blob that references an uploaded file, for use in a message. Raises ValueError for an invalid media type."""
-    return _file(hash, size, check_media_type(media_type), upload)
+    return _file(hash, size, _accepted_media_type(media_type), upload)
 
 
 def downloaded(data: bytes, media_type: str) -> Blob:

@@ -6,6 +6,7 @@ writes times with microseconds, and browsers write base64 without padding. The l
 
     2026-01-31 12:00:00.123456+0100    2026-01-31T11:00:00.123Z     truncated to milliseconds
     -_8                                +/8=
+    Text/Plain;charset="utf-8"         text/plain; charset=utf-8    the media type of a blob
     5.0, for an int                    5
     12.5, for a Decimal                "12.5"                       at most 15 digits, which no program rounds
 
@@ -28,6 +29,7 @@ from typing import Any, Final
 from cluster.documents.state.blob import BlobType
 from cluster.documents.state.dicts import DictType
 from cluster.documents.state.lists import ListType
+from cluster.documents.state.media_types import normalized
 from cluster.documents.state.scalars import (
     JSON_INT_MAX,
     BytesType,
@@ -104,6 +106,8 @@ def _member(kind: StateType | None, name: str, value: Any) -> Any:
         return _inside(f"{kind.name}.{name}", kind.fields.get(name), value)
     if isinstance(kind, BlobType) and name == "data" and isinstance(value, str):
         return _base64(value)
+    if isinstance(kind, BlobType) and name == "media_type" and isinstance(value, str):
+        return normalized(value)
     return _inside(f"[{name!r}]", kind.value if isinstance(kind, DictType) else None, value)
 
 

@@ -1,7 +1,8 @@
 """The uploads in progress at this node, which receives them as the leader of their documents' shards.
 
 All admission checks run before the first byte is accepted: `Reader` evaluates the document's gate, and this module checks the
-limits of the space and the uploader. A stalled upload is dropped along with its data.
+limits of the space and the uploader. If the size is not known in advance, the limits are checked again whenever it grows. A
+stalled upload is dropped along with its data.
 
 Invariant: at most UPLOADS_MAX uploads are in progress, and no principal has more than UNNAMED_BYTES_MAX of unreferenced data on
 the node, so an unauthenticated client cannot fill a disk. A principal's additional uploads never take a node's last slots or
@@ -90,12 +91,30 @@ class Uploads:
         self._files.store.begin(batch, receipt)
         self._open[(name, operation.upload)] = _Upload(who, size, receipt, now_ms)
 
+    def is_growing(self, operation: Operation) -> bool:
+        """Whether a chunk declares a larger file than its upload was admitted for."""
+        upload = self._open.get(((operation.space, operation.key), operation.upload))
+        return upload is not None and upload.who == operation.principal and operation.size > upload.size
+
+    def grow(self, operation: Operation, named: Mapping[str, int], set_by: SpaceSettings | None, batch: Batch) -> None:
+        """Admit the new size of an upload that `is_growing`, or drop the upload and raise TooLarge."""
+        key = ((operation.space, operation.key), operation.upload)
+        upload = self._open.pop(key)  # so that its previous size does not count
+        own = sum(other.size for other in self._open.values() if other.who == upload.who)
+        try:
+            self._check_quotas(operation, named, set_by, own)
+        except TooLarge:
+            self._files.store.give_up(batch, upload.receipt)
+            raise
+        upload.size = operation.size
+        self._open[key] = upload
+
     def _check_quotas(self, operation: Operation, named: Mapping[str, int], set_by: SpaceSettings | None, own: int) -> None:
         """Raise TooLarge if an upload would exceed a quota. `own` is the size of the principal's uploads in progress."""
         name, size, who = (operation.space, operation.key), operation.size, operation.principal
         file_max = FILE_BYTES if set_by is None or set_by.file_bytes_max is None else set_by.file_bytes_max
         if size > file_max:
-            raise TooLarge(f"the file has {size} bytes, but the space allows at most {file_max}", limit="file_bytes_max")
+            raise TooLarge(f"the file exceeds the space's limit of {file_max} bytes", limit="file_bytes_max")
         files_max = FILES_BYTES if set_by is None or set_by.files_bytes_max is None else set_by.files_bytes_max
         promised = self._files.promised(name)
         arriving = sum(upload.size for (document, _), upload in self._open.items() if document == name)

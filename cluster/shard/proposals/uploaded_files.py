@@ -68,16 +68,17 @@ class UploadedFiles:
         from `Uploads`.
         """
         assert live.instance is not None, "the document exists"
+        blobs, settings = live.instance.blobs, self._settings.by_space.get(operation.space)
         if operation.offset < 0:
-            blobs = live.instance.blobs
             if blobs is None or not blobs.takes_files:
                 raise InvalidRequest(
                     "this document accepts no files; if its code was deployed before release 0.3, deploy it again"
                 )
             self._usage.check(operation.space)
-            settings = self._settings.by_space.get(operation.space)
             self._uploads.begin(operation, blobs.files, settings, turn.batch, now_ms)
             return b'{"upload":"%b"}' % operation.upload.encode()
+        if self._uploads.is_growing(operation):
+            self._uploads.grow(operation, {} if blobs is None else blobs.files, settings, turn.batch)
         return self._take_chunk(operation, turn, now_ms)
 
     def take_imported(self, operation: Operation, turn: ReadyBuilder, now_ms: float) -> bytes:

@@ -45,7 +45,7 @@ function showBlob(blob) {
   const { who, wanted } = page.shown;
   const source = `/api/blob?${about([["as", who], ["hash", blob.hash], ["arguments", JSON.stringify(wanted)]])}`;
   const label = `${blob.media_type}, ${blob.size} bytes`;
-  const inside = /^image\/(png|jpeg|gif|webp|avif)$/.test(blob.media_type) ? make("img", { src: source, alt: label }) : label;
+  const inside = /^image\/(png|jpeg|gif|webp|avif)(;|$)/.test(blob.media_type) ? make("img", { src: source, alt: label }) : label;
   return make("a", { className: "blob", href: source, title: `${label}, ${blob.hash}`, download: blob.hash.slice(0, 12) }, inside);
 }
 
