@@ -53,6 +53,7 @@ pyproject.toml).
     command_errors.py the exit codes and expected failures of `moot` commands
     rewording.py      clearer wording for error messages that are part of replicated answers
     config.py         node configuration
+    environment.py    the environment variables of Kubernetes and OpenTelemetry
     access.py         the access control state of a secure cluster
     python_support.py the Python versions that run nodes and documents
     ids.py            identifiers of nodes, shards, documents and principals

@@ -5,7 +5,8 @@ affects the result of a command, so nodes with different configurations cannot d
 results, which is why they are space settings and change only through logged commands.
 
 Unknown names in the file are rejected. Unknown `MOOT_*` variables are ignored, because container platforms set variables such
-as `<SERVICE>_PORT` for every service, and a service may be named moot.
+as `<SERVICE>_PORT` for every service, and a service may be named moot. Such a service link is also ignored if it has the name
+of a setting. The standard `OTEL_*` variables supply the defaults for tracing.
 
 Invariant: every NodeConfig instance is valid. This module reads no clock, environment or socket; `load` reads one file.
 """
@@ -23,6 +24,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from cluster import ids
+from cluster.environment import collector, is_service_link, sampled_permille, selects_otlp_http, tracing_disabled_by
 from cluster.errors import ConfigurationInvalid, InvalidName
 from cluster.ids import NodeId
 from cluster.text_files import text_of
@@ -47,8 +49,9 @@ LEASE_HEARTBEATS_MIN = 3
 """A shorter lease could expire before its renewal, because a heartbeat response may wait for the follower's next heartbeat."""
 
 _BINARY_UNITS = {"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
+_SWITCHES = dict.fromkeys(("true", "yes", "1"), "on") | dict.fromkeys(("false", "no", "0"), "off")
 _ORIGIN = re.compile(r"https?://[a-z0-9.-]+(:[0-9]{1,5})?", re.IGNORECASE)
-_HTTP_URL = re.compile(r"https?://([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?(/[!-~]*)?")
+_HTTP_URL = re.compile(r"https?://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?(/[!-~]*)?")
 _BYTES = re.compile(r"([0-9]{1,100}) ?(B|KiB|MiB|GiB|TiB)?\Z")
 _ARCHIVE = re.compile(r"(file://)?/.+|(s3|gs|az)://[A-Za-z0-9][A-Za-z0-9._-]*(/[^?#]*)?")
 _HOST = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9.-]{0,251}[A-Za-z0-9])?\Z|[0-9A-Fa-f:.]{2,45}\Z")
@@ -852,6 +855,10 @@ class NodeConfig:
         """The source of each value: `default`, `file PATH`, `environment NAME`, `flag --name`, or `argument`."""
         return {item.name: self._source(item) for item in dataclasses.fields(self) if item.name != "origins"}
 
+    def is_from_otel(self, name: str) -> bool:
+        """Whether a setting was derived from an `OTEL_*` variable, which may be meant for other programs."""
+        return self.origins.get(name, "").startswith("environment OTEL_")
+
     def _source(self, item: dataclasses.Field[Any]) -> str:
         if item.name in self.origins:
             return self.origins[item.name]
@@ -862,11 +869,13 @@ class NodeConfig:
         return "argument"
 
     def to_environment(self) -> dict[str, str]:
-        """Serialize this configuration as `MOOT_*` variables, omitting default values."""
+        """Serialize this configuration as `MOOT_*` variables, omitting defaults and values from `OTEL_*` variables."""
         labels = ",".join(f"{label}={value}" for label, value in self.labels.items())
         values = disclosed(self) | {"invitation": self.invitation, "labels": labels}
         return {
-            ENVIRONMENT_PREFIX + name.upper(): values[name] for name, source in self.sources().items() if source != "default"
+            ENVIRONMENT_PREFIX + name.upper(): values[name]
+            for name, source in self.sources().items()
+            if source != "default" and not self.is_from_otel(name)
         }
 
     def to_toml(self) -> str:
@@ -932,6 +941,11 @@ def load(
     values: dict[str, Any] = {}
     origins: dict[str, str] = {}
     known = {setting.name for setting in settings()}
+    environment = environment or {}
+    if (url := collector(environment)) and selects_otlp_http(environment) and _is_http_url(url.value):
+        values["traces"], origins["traces"] = url.value, f"environment {url.name}"
+    if rate := sampled_permille(environment):
+        values["traces_permille"], origins["traces_permille"] = rate.value, f"environment {rate.name}"
     if path is not None:
         for name, value in _read(path).items():
             if name not in known:
@@ -939,22 +953,24 @@ def load(
             values[name], origins[name] = _found(name, value, path), f"file {path}"
     for name in known:
         variable = ENVIRONMENT_PREFIX + name.upper()
-        if environment is not None and variable in environment:
+        if variable in environment and not is_service_link(variable, environment[variable]):
             values[name], origins[name] = environment[variable], f"environment {variable}"
     for name, value in (flags or {}).items():
         if name not in known:
             _refuse_unknown(name, value, known, "flag")
         if value is not None:
             values[name], origins[name] = value, f"flag --{name.replace('_', '-')}"
-    if values.get("role") == "gateway" and "data_dir" not in values:
-        values["data_dir"], origins["data_dir"] = "", "default"
+    if switch := tracing_disabled_by(environment):
+        values["traces"], origins["traces"] = "", f"environment {switch}"
+    converted = {name: _convert(name, value, origins[name]) for name, value in values.items()}
+    if converted.get("role") == "gateway" and "data_dir" not in values:
+        converted["data_dir"], origins["data_dir"] = "", "default"
     for name in ("node_id", "data_dir"):
-        if name not in values:
+        if name not in converted:
             raise ConfigurationInvalid(
                 f"{name} is required: set it in moot.toml, {ENVIRONMENT_PREFIX}{name.upper()} or --{name.replace('_', '-')}",
                 field=name,
             )
-    converted = {name: _convert(name, value, origins[name]) for name, value in values.items()}
     return NodeConfig(**converted, origins=origins)
 
 
@@ -985,7 +1001,8 @@ def _convert(name: str, value: Any, source: str) -> Any:
         if name in _LISTS:
             return tuple(part.strip() for part in (value.split(",") if isinstance(value, str) else value) if part.strip())
         if name == "processes":
-            return str(value)
+            word = str(value).lower()
+            return "off" if word == "false" else word
         if name == "labels":
             return dict(part.split("=", 1) for part in value.split(",") if part) if isinstance(value, str) else dict(value)
         legal = NodeConfig.__dataclass_fields__[name].metadata["legal"]
@@ -994,6 +1011,9 @@ def _convert(name: str, value: Any, source: str) -> Any:
             return value if number is None else number
         if isinstance(legal, Choice) and isinstance(value, str) and all(isinstance(option, int) for option in legal.options):
             return int(value) if value.isascii() and value.isdecimal() else value
+        if isinstance(legal, Choice):
+            word = str(value).lower()
+            return next((option for option in (word, _SWITCHES.get(word)) if option in legal), value)
     except (TypeError, ValueError, AttributeError):
         _refuse(name, value, _SHAPES[name], source)
     return str(value) if isinstance(value, Path) else value

@@ -15,6 +15,12 @@ TIMEOUT_S = 2.0
 READY = "/-/ready"
 
 
+def default_address() -> str:
+    """Return the local node's address. Like the node, this ignores the URL of a Kubernetes Service named `moot-client`."""
+    port = os.environ.get("MOOT_CLIENT_PORT", "")
+    return f"127.0.0.1:{port if port.isdecimal() else 7400}"
+
+
 def check(address: str, path: str = READY) -> str:
     """Probe the node at `host:port`. Returns an error message, or an empty string if the node is serving."""
     unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -43,7 +49,7 @@ def _ask(connection: http.client.HTTPConnection, path: str) -> str:
 
 
 if __name__ == "__main__":
-    given = sys.argv[1:] or [f"127.0.0.1:{os.environ.get('MOOT_CLIENT_PORT', '7400')}"]
+    given = sys.argv[1:] or [default_address()]
     trouble = check(*given[:2])
     if trouble:
         print(trouble, file=sys.stderr)

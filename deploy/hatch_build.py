@@ -4,7 +4,8 @@ The hook maps `cluster/` to `moot` and `chaos/` to `moot.harness`. It rewrites o
 a module name, so line numbers match the repository. `checkout/moot.py` becomes `cluster.py`, an alias of the package
 (`cluster.other_name`) that keeps `import cluster` working.
 
-The `moot-client` wheel contains only the modules listed under `only` in its pyproject.toml, and their imports.
+The `moot-client` wheel contains only the modules listed under `only` in its pyproject.toml, and their imports. Its sdist cannot
+refer to the repository, so it contains the same renamed modules and a pyproject.toml that needs no hook.
 
 Editable installs (`pip install -e .`) are not rewritten.
 """
@@ -23,10 +24,17 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 ROOT: Final = Path(__file__).resolve().parents[1]
 FOLDERS: Final = {"cluster": "moot", "chaos": "moot/harness"}
 LEFT_OUT: Final = ("__pycache__", "node_modules")
+SDIST_TABLES: Final = """\
+[tool.hatch.version]
+path = "moot/__init__.py"
+
+[tool.hatch.build]
+only-include = ["moot", "cluster.py"]
+"""
 
 
-class Wheel(BuildHookInterface[Any]):
-    """A build hook that generates the renamed package in a temporary directory and adds it to the wheel."""
+class RenamedPackage(BuildHookInterface[Any]):
+    """A build hook that generates the renamed package in a temporary directory and adds it to the distribution."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Generate the package before Hatch collects the files."""
@@ -34,11 +42,16 @@ class Wheel(BuildHookInterface[Any]):
             return
         self._made = Path(tempfile.mkdtemp())
         write_package(self._made, self.config.get("only", ()))
+        if self.target_name == "sdist":
+            project = Path(self.root, "pyproject.toml")
+            del build_data["force_include"][str(project)]
+            metadata = project.read_text("utf-8").partition("[tool.hatch.")[0]
+            (self._made / project.name).write_text(metadata + SDIST_TABLES, "utf-8")
         for path in self._made.iterdir():
             build_data["force_include"][str(path)] = path.name
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
-        """Remove the temporary directory once the wheel is built."""
+        """Remove the temporary directory once the distribution is built."""
         if version != "editable":
             shutil.rmtree(self._made)
 
@@ -49,16 +62,16 @@ def write_package(target: Path, only: Collection[str]) -> None:
     kept = {*map(file_of, needed(only, modules))} if only else None
     for folder, name in FOLDERS.items():
         for path in (ROOT / folder).rglob("*"):
-            if not path.is_file() or any(part in LEFT_OUT for part in path.parts):
+            if not path.is_file() or any(part in LEFT_OUT for part in path.relative_to(ROOT).parts):
                 continue
             if kept is None or path.with_suffix(".py") in kept or path.name == "py.typed":
                 place = target / name / path.relative_to(ROOT / folder)
                 place.parent.mkdir(parents=True, exist_ok=True)
                 if path.suffix in (".py", ".pyi"):
-                    place.write_text(renamed(path.read_text(), modules))
+                    place.write_text(renamed(path.read_text("utf-8"), modules), "utf-8")
                 else:
                     shutil.copyfile(path, place)
-    (target / "cluster.py").write_text(renamed((ROOT / "deploy" / "checkout" / "moot.py").read_text(), modules))
+    (target / "cluster.py").write_text(renamed((ROOT / "deploy" / "checkout" / "moot.py").read_text("utf-8"), modules), "utf-8")
 
 
 def modules_of(root: Path) -> Iterator[str]:
@@ -88,7 +101,7 @@ def needed(roots: Iterable[str], modules: frozenset[str]) -> set[str]:
             found.add(module)
             waiting.append(module.rpartition(".")[0])
             if "." in module:
-                waiting += _imports(ast.parse(file_of(module).read_text()))
+                waiting += _imports(ast.parse(file_of(module).read_text("utf-8")))
     return found
 
 

@@ -70,6 +70,7 @@ spec:
       labels: {app: moot, set: moot}
     spec:
       automountServiceAccountToken: false # a node never calls the Kubernetes API
+      enableServiceLinks: false # their variables would share the prefix MOOT_ with settings
       shareProcessNamespace: true # as PID 1, a hung node would ignore the signal that terminates it
       terminationGracePeriodSeconds: 30 # allows the node to transfer its leaderships before it exits
       securityContext:
@@ -162,6 +163,7 @@ spec:
       labels: {app: moot-router}
     spec:
       automountServiceAccountToken: false
+      enableServiceLinks: false
       enableServiceLinks: false
       shareProcessNamespace: true
       securityContext:

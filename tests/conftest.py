@@ -49,6 +49,8 @@ YOUNG_OBJECTS_MAX = 20_000
 # start would compile the whole package anew, which takes longer than all else that it does until it serves.
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+for _name in [name for name in os.environ if name.startswith("OTEL_")]:
+    del os.environ[_name]  # nodes would send spans to the developer's collector
 
 # A shell starts what runs in its background deaf to Ctrl-C, and whatever a test starts would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

@@ -103,7 +103,8 @@ override both:
 | `zone = "rack-1"` under `[labels]` | `MOOT_LABELS=zone=rack-1` | `--labels zone=rack-1` |
 
 `moot config show --sources` prints the values that a node would start with, and the source of each. Unknown settings in the
-file are rejected.
+file are rejected. `true` and `false` are accepted for `on` and `off`. Kubernetes service links, such as
+`MOOT_PEER_PORT=tcp://10.96.0.7:7401`, are ignored.
 
 Settings cannot be changed while a node is running. The "Change" column shows when a new value takes effect:
 
@@ -136,6 +137,15 @@ VARIABLES: Final[dict[str, dict[str, str]]] = {
         "AZURE_STORAGE_SAS_TOKEN": "A shared access signature (SAS) token",
         "AZURE_TENANT_ID, AZURE_CLIENT_ID, AZURE_CLIENT_SECRET": "The credentials of a service principal",
         "AZURE_STORAGE_ENDPOINT, AZURE_ENDPOINT": "The endpoint of an Azure-compatible service",
+    },
+    "OpenTelemetry": {
+        "OTEL_EXPORTER_OTLP_ENDPOINT": "The default of `traces`, as a base URL to which `/v1/traces` is appended",
+        "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": "The default of `traces`, as a complete URL. Overrides the previous row",
+        "OTEL_EXPORTER_OTLP_PROTOCOL, OTEL_EXPORTER_OTLP_TRACES_PROTOCOL": "With `grpc`, both endpoints are ignored",
+        "OTEL_SDK_DISABLED, OTEL_TRACES_EXPORTER": "`true` and `none`, respectively, disable tracing even if `traces` is set",
+        "OTEL_TRACES_SAMPLER, OTEL_TRACES_SAMPLER_ARG": "The default of `traces_permille`. Sampling is always parent-based",
+        "OTEL_EXPORTER_OTLP_TIMEOUT, OTEL_EXPORTER_OTLP_TRACES_TIMEOUT": "In milliseconds, at least 1000. Default: 5000",
+        "OTEL_BSP_SCHEDULE_DELAY": "The batching delay in milliseconds. Default: 1000",
     },
     "Programs": {
         "COLUMNS": "The width of tables when the output is not a terminal",

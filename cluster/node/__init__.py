@@ -29,7 +29,7 @@
 | `disk_space.py` | restricts writes as the disk fills up |
 | `open_files.py` | budgets the process's file descriptors |
 | `archiving.py`, `object_store.py` | uploads objects to the archive; the client for its object store or directory |
-| `folder_objects.py` | creates files atomically in an archive directory |
+| `folder_objects.py` | the store of an archive that is a directory |
 | `archive_reads.py` | downloads objects from the archive |
 | `retention.py` | deletes expired objects from the archive |
 | `base_checks.py` | verifies a base backup before the objects that it replaces are deleted |

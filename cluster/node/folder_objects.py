@@ -1,8 +1,8 @@
-"""Creates files atomically in an archive that is a local or mounted directory.
+"""The store of an archive that is a local or mounted directory. It needs only the standard library.
 
-The object store library relies on hard links, which SMB, FAT and many FUSE file systems do not support. On those, a lock file
-next to the object grants the right to create it. The library never lists such files, because their names end with `#` and a
-number.
+Files are published with hard links, which SMB, FAT and many FUSE file systems do not support. On those, a lock file
+next to the object grants the right to create it. The names of lock files and drafts end with `#` and a number, and are
+never listed.
 
 Invariant: a file appears complete under its name, even after a power loss, and never replaces another file.
 """
@@ -11,16 +11,74 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from itertools import islice
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Final
 
 NO_LINKS: Final = frozenset((errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS))
 """The error codes of file systems that do not support hard links."""
 DRAFTS_KEPT_S: Final = 600.0
 _DRAFT: Final = "draft#"
+_UNLISTED: Final = re.compile(r"#[0-9]+\Z")
+
+
+class FolderStore:
+    """Reads, lists and deletes the files below a directory, with the interface of an obstore store. Methods raise OSError."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+
+    def get(self, path: str) -> SimpleNamespace:
+        """Return a result whose `bytes()` reads the object."""
+        return SimpleNamespace(bytes=self._file(path).read_bytes)
+
+    def get_range(self, path: str, start: int, length: int) -> bytes:
+        """Read a part of an object."""
+        with self._file(path).open("rb") as file:
+            file.seek(start)
+            return file.read(length)
+
+    def list(self, folder: str, chunk_size: int) -> Iterator[Sequence[dict[str, str]]]:
+        """Yield all objects below a directory in pages, in no particular order."""
+        paths = self._walk(folder)
+        while page := [{"path": path} for path in islice(paths, chunk_size)]:
+            yield page
+
+    def list_with_delimiter(self, folder: str) -> dict[str, Sequence[str]]:
+        """Return the subdirectories of a directory."""
+        return {"common_prefixes": [path for path, entry in self._entries(folder) if entry.is_dir()]}
+
+    def delete(self, path: str) -> None:
+        """Delete an object, and the directories that this leaves empty."""
+        file = self._file(path)
+        file.unlink()
+        with suppress(OSError):  # the directory is not empty
+            for folder in file.relative_to(self._root).parents[:-1]:
+                (self._root / folder).rmdir()
+
+    def _walk(self, folder: str) -> Iterator[str]:
+        for path, entry in self._entries(folder):
+            if entry.is_dir():
+                yield from self._walk(path)
+            elif entry.is_file() and not _UNLISTED.search(path):
+                yield path
+
+    def _entries(self, folder: str) -> Iterator[tuple[str, os.DirEntry[str]]]:
+        """Yield a directory's entries with their paths. A missing directory is empty, but an unreadable one is an error."""
+        with suppress(FileNotFoundError), os.scandir(self._file(folder)) as entries:
+            for entry in entries:
+                yield f"{folder.rstrip('/')}/{entry.name}".lstrip("/"), entry
+
+    def _file(self, path: str) -> Path:
+        parts = path.split("/")
+        if ".." in parts or "\0" in path:
+            raise OSError(f"{path!r} is not a valid object name")
+        return self._root.joinpath(*parts)
 
 
 def create_file(path: Path, body: bytes, drafts: Path) -> bool:

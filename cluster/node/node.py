@@ -36,7 +36,7 @@ from cluster.node.admin.drain import remove_empty_nodes
 from cluster.node.assembly.core import Core, build_core, placement_rules
 from cluster.node.assembly.gateway import Gateways, build_gateway
 from cluster.node.assembly.network import Network, build_network
-from cluster.node.assembly.services import Services, build_services
+from cluster.node.assembly.services import Services, build_services, build_span_export
 from cluster.node.assembly.storage import Storage, build_storage
 from cluster.node.backend import run_operation
 from cluster.node.client_spread import is_calm, keep_clients_spread, other_gateways
@@ -76,7 +76,6 @@ if TYPE_CHECKING:
     from cluster.node.membership.credentials import Credentials
     from cluster.node.object_store import ObjectStore
     from cluster.node.security import ClientCertificate, NodeSecurity
-    from cluster.node.span_export import SpanExport
     from cluster.security.certificates import Proof
 
 BOOTSTRAP_RETRY_MS = 200
@@ -168,7 +167,7 @@ class Node:
         files = open_files()
         self._ended = asyncio.get_running_loop().create_future()
         self._certificate = self._client_certificate()
-        store, span_export = self._object_store(), self._span_export()
+        store, span_export = self._object_store(), build_span_export(self.config)
         await check_addresses(self.config)
         self._open_storage(await bootstrap(self.config))
         self._core = build_core(
@@ -432,14 +431,6 @@ class Node:
 
         keys = ArchiveKeys.load(self.config.archive_key_file)
         return ObjectStore(self.config.archive, "", self.config.archive_credentials, keys)
-
-    def _span_export(self) -> SpanExport | None:
-        """Create the span exporter, if tracing is configured. Raises ConfigurationInvalid."""
-        if not self.config.traces:
-            return None
-        from cluster.node.span_export import SpanExport
-
-        return SpanExport(self.config)
 
     # -- background tasks and callbacks ------------------------------------------------------------------------------
 

@@ -26,7 +26,7 @@ from cluster.archive.objects import ObjectGone, seal
 from cluster.config import ARCHIVE
 from cluster.durable_files import sync_directory
 from cluster.errors import ArchiveDamaged, ConfigurationInvalid, Unavailable
-from cluster.node.folder_objects import create_file
+from cluster.node.folder_objects import FolderStore, create_file
 from cluster.own_folders import tighten
 from cluster.security.archive_keys import NO_KEYS, ArchiveKeys
 
@@ -86,7 +86,7 @@ class ObjectStore:
         self._cluster = cluster
         self._keys = keys
         self._root = _folder(url)
-        self._library = _library()
+        self._library: Any = None if self._root is not None else _library()
         self._remote = None if self._root is not None else _open(self._library, url, credentials)
 
     def of(self, cluster: str) -> ObjectStore:
@@ -228,7 +228,9 @@ class ObjectStore:
 
     @property
     def _errors(self) -> tuple[type[Exception], ...]:
-        """The exceptions that the library raises. It reports unsupported operations as NotImplementedError."""
+        """The exceptions that the store raises. The library reports unsupported operations as NotImplementedError."""
+        if self._root is not None:
+            return (OSError,)
         return self._library.exceptions.BaseError, NotImplementedError, OSError
 
     def _folders(self, path: str) -> list[str]:
@@ -253,12 +255,12 @@ class ObjectStore:
         return f"{self._cluster}/{name}"
 
     def _client(self) -> Any:
-        """Return the library's store. A local root is checked on every call and never created, because it may be unmounted."""
+        """Return the store. A local root is checked on every call and never created, because it may be unmounted."""
         if self._root is None:
             return self._remote
         if not self._root.is_dir():
             raise self._unavailable(FileNotFoundError("the directory does not exist"))
-        return self._library.store.LocalStore(self._root, automatic_cleanup=True)  # removes empty directories
+        return FolderStore(self._root)
 
     def _make_durable(self, name: str) -> None:
         """Sync a local file and its directories, and make them private to this user. Remote stores need neither."""
@@ -303,7 +305,7 @@ def _library() -> Any:
         import obstore.store
     except ImportError as error:
         raise ConfigurationInvalid(
-            "the archive requires a package that is not installed: pip install obstore", field="archive"
+            "an archive in an object store requires a package that is not installed: pip install obstore", field="archive"
         ) from error
     return obstore
 

@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import threading
 import time
 from collections.abc import Iterable, Sequence
 from typing import Final
+from urllib.parse import urlsplit
 
 from cluster.config import NodeConfig
+from cluster.environment import TRACES_PATH, export_delay_ms, export_timeout_ms
 from cluster.errors import ConfigurationInvalid
 from cluster.logs import log_event
 from cluster.node.loop import monotonic_ms
@@ -23,7 +26,7 @@ from cluster.shard.model.traces import CALL, FORWARD, Span
 
 try:
     from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
-    from opentelemetry.sdk.resources import Resource
+    from opentelemetry.sdk.resources import OTELResourceDetector, Resource
     from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
     from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExportResult
     from opentelemetry.sdk.util.instrumentation import InstrumentationScope
@@ -33,11 +36,10 @@ except ImportError as error:
         "tracing requires packages that are not installed: pip install 'moot[traces]'", field="traces"
     ) from error
 
-PATH: Final = "/v1/traces"
 EVERY_MS: Final = 1_000.0
-"""The batching delay for spans."""
-EXPORT_S: Final = 5.0
-"""The timeout of one export request, including retries."""
+"""The default batching delay for spans."""
+EXPORT_MS: Final = 5_000.0
+"""The default timeout of one export request, including retries."""
 STOP_S: Final = 2.0
 """How long a stopping node waits for the last spans to be sent."""
 _log = logging.getLogger(__name__)
@@ -55,10 +57,9 @@ class SpanExport:
     def __init__(self, config: NodeConfig, processor: SpanProcessor | None = None) -> None:
         self._node = config.node_id
         self._shows_keys = config.traces_keys == "on"
-        if processor is None:
-            processor = BatchSpanProcessor(_Exporter(collector_url(config.traces)), schedule_delay_millis=EVERY_MS)
-        self._processor = processor
-        self._resource = Resource.create({"service.name": "moot", "service.instance.id": config.node_id})
+        self._processor = processor or _batching(config)
+        defaults = Resource.create({"service.name": "moot", "service.instance.id": config.node_id})
+        self._resource = defaults.merge(OTELResourceDetector().detect())
         self._scope = InstrumentationScope("moot")
 
     def send(self, spans: Iterable[Span]) -> None:
@@ -95,7 +96,7 @@ class _Exporter(OTLPSpanExporter):
     """An OTLP exporter that logs when exports start failing and when they recover."""
 
     def __init__(self, url: str) -> None:
-        super().__init__(url, timeout=EXPORT_S)
+        super().__init__(url, timeout=export_timeout_ms(os.environ, EXPORT_MS) / 1000)
         self._url = url
         self._works = True
 
@@ -110,6 +111,16 @@ class _Exporter(OTLPSpanExporter):
         return result
 
 
+def _batching(config: NodeConfig) -> SpanProcessor:
+    """Create the processor that sends batches to the collector. Raises ConfigurationInvalid."""
+    url = config.traces if config.is_from_otel("traces") else collector_url(config.traces)
+    try:
+        return BatchSpanProcessor(_Exporter(url), schedule_delay_millis=export_delay_ms(os.environ, EVERY_MS))
+    except (ValueError, RuntimeError) as error:
+        raise ConfigurationInvalid(f"the OTEL_* variables are not valid: {error}", field="traces") from error
+
+
 def collector_url(setting: str) -> str:
     """Return the collector's URL, with the standard OTLP path unless the setting includes a path."""
-    return setting if "/" in setting.partition("://")[2] else setting + PATH
+    url = urlsplit(setting)
+    return setting if url.path.strip("/") else url._replace(path=TRACES_PATH).geturl()

@@ -77,6 +77,17 @@ def test_it_has_the_files_and_the_version_of_the_whole_package(alone: zipfile.Zi
     assert needs < more
 
 
+def test_its_sdist_builds_the_same_wheel(alone: zipfile.ZipFile, tmp_path: Path) -> None:
+    build = [sys.executable, "-m", "hatchling", "build", "--directory", str(tmp_path), "-t"]
+    subprocess.run([*build, "sdist"], cwd=ROOT / "deploy" / "moot-client", check=True, timeout=120)
+    (sdist,) = tmp_path.glob("*.tar.gz")
+    subprocess.run(["tar", "xf", sdist], cwd=tmp_path, check=True)
+    subprocess.run([*build, "wheel"], cwd=str(sdist).removesuffix(".tar.gz"), check=True, timeout=120)
+    with zipfile.ZipFile(*tmp_path.glob("*.whl")) as rebuilt:
+        assert sorted(rebuilt.namelist()) == sorted(alone.namelist())
+        assert [name for name in alone.namelist() if alone.read(name) != rebuilt.read(name) and "RECORD" not in name] == []
+
+
 async def test_it_sends_and_reads(installed: Path) -> None:
     async with gateways() as cluster:
         told = await run(

@@ -159,6 +159,8 @@ def test_source_distribution_can_be_worked_on(tmp_path: Path) -> None:
         "Makefile",
         "requirements.lock",
         "pyproject.toml",
+        "deploy/hatch_build.py",
+        "deploy/checkout/moot.py",
         "proto/generate.py",
         "tests/conftest.py",
         "docs/index.md",

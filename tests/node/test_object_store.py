@@ -70,6 +70,7 @@ def url(request, tmp_path, monkeypatch):
     if request.param == "folder without links":
         monkeypatch.setattr(os, "link", no_links)
     if request.param != "s3":
+        monkeypatch.setitem(sys.modules, "obstore.store", None)  # a folder needs no extra
         return str(tmp_path)
     monkeypatch.setenv("AWS_ENDPOINT_URL", request.getfixturevalue("service"))
     return f"s3://bucket/{tmp_path.name}"
@@ -225,6 +226,19 @@ def test_a_folder_that_is_not_there_is_never_made(tmp_path):
             call()
     (tmp_path / "my disk").mkdir()
     assert store.create("a", b"") is Created.NEW
+
+
+def test_an_unreadable_folder_is_not_taken_for_an_empty_one(tmp_path):
+    (tmp_path / "c1").symlink_to("c1")
+    with pytest.raises(Unavailable, match="symbolic links"):
+        ObjectStore(str(tmp_path), "c1").names("")
+
+
+def test_a_name_cannot_leave_its_folder(tmp_path):
+    for cluster in ("c1", "c2"):
+        ObjectStore(str(tmp_path), cluster).create("a", b"")
+    with pytest.raises(Unavailable, match="not a valid object name"):
+        ObjectStore(str(tmp_path), "c1").delete("../c2/a")
 
 
 def test_a_percent_sign_stands_for_itself_in_a_path_and_begins_a_code_in_a_url(tmp_path):
@@ -472,7 +486,7 @@ def test_the_library_knows_all_options(monkeypatch):
         assert {"key", "a2V5"} & set(client.config.values())
 
 
-def test_a_missing_package_is_named_with_the_command_that_installs_it(monkeypatch, tmp_path: Path):
+def test_a_missing_package_is_named_with_the_command_that_installs_it(monkeypatch):
     monkeypatch.setitem(sys.modules, "obstore.store", None)
     with pytest.raises(ConfigurationInvalid, match="pip install obstore"):
-        ObjectStore(str(tmp_path), "c1")
+        ObjectStore("s3://bucket/x", "c1")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -60,5 +61,6 @@ def test_every_variable_that_the_source_asks_for_is_on_the_page() -> None:
     read = {name for source in (ROOT / "cluster").rglob("*.py") for name in variables_of(source)}
     assert {"MOOT_ADDRESS", "MOOT_CONTEXT", "MOOT_CONFIG", "grpc_proxy"} <= read
     read |= {*ENDPOINTS, *(name for ways in KEYS.values() for way in ways for name in way)}
+    read |= set(re.findall(r'"(OTEL_\w+)"', (ROOT / "cluster" / "environment.py").read_text()))
     shown = {name for group in VARIABLES.values() for names in group for name in names.split(", ")}
     assert shown == read - OWN

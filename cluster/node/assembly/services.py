@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import logging
+import os
 import random
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from cluster.config import NodeConfig
 from cluster.core.deploy.analyses import AnalysedLoader
+from cluster.environment import collector
+from cluster.errors import ConfigurationInvalid
+from cluster.logs import log_event
 from cluster.node.assembly.storage import Storage
 from cluster.node.code_analysis import CodeAnalysis
 from cluster.node.loop import NodeLoop
@@ -22,6 +27,8 @@ if TYPE_CHECKING:
     from cluster.node.object_store import ObjectStore
     from cluster.node.span_export import SpanExport
     from cluster.node.tracing import Tracing
+
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +60,25 @@ def build_services(
         archiving = Archiving(loop, archiver, store.of(storage.cluster_id.hex()), deletes=bool(config.archive_days))
         archive_reads = ArchiveReads(loop, archiver, archiving.store)
     return Services(code, archiving, archive_reads, None if export is None else build_tracing(config, loop, export))
+
+
+def build_span_export(config: NodeConfig) -> SpanExport | None:
+    """Create the span exporter, if tracing is configured. Raises ConfigurationInvalid, unless only `OTEL_*` asked for it."""
+    if config.traces:
+        try:
+            from cluster.node.span_export import SpanExport
+
+            return SpanExport(config)
+        except ConfigurationInvalid as error:
+            if not config.is_from_otel("traces"):
+                raise
+            why = error.message
+    elif "traces" not in config.origins and (url := collector(os.environ)):
+        why = f"{url.name} must be an http(s) URL without credentials, with the exporter otlp and the protocol http/protobuf"
+    else:
+        return None
+    _log.warning("not exporting traces: %(why)s", log_event("traces_not_exported", why=why))
+    return None
 
 
 def build_tracing(config: NodeConfig, loop: NodeLoop, export: SpanExport) -> Tracing:

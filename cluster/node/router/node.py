@@ -28,7 +28,7 @@ from cluster.documents.quarantine import QUARANTINE
 from cluster.ids import NodeId, router_id
 from cluster.logs import log_event
 from cluster.node.assembly.gateway import Gateways, build_servers
-from cluster.node.assembly.services import build_tracing
+from cluster.node.assembly.services import build_span_export, build_tracing
 from cluster.node.backend import NodeBackend, run_operation
 from cluster.node.call_times import CallTimes
 from cluster.node.code_analysis import CodeAnalysis
@@ -190,10 +190,8 @@ class RouterNode:
 
     def _build_gateways(self, counters: PeerCounters) -> Gateways:
         config, times, tracing = self.config, CallTimes(), None
-        if config.traces:
-            from cluster.node.span_export import SpanExport
-
-            tracing = build_tracing(config, self.loop, SpanExport(config))
+        if export := build_span_export(config):
+            tracing = build_tracing(config, self.loop, export)
             self._shutdown.push_async_callback(tracing.stop)
         sources = Sources(
             loop=self.loop,
