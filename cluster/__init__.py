@@ -60,7 +60,7 @@ pyproject.toml).
     empty.py          shared empty containers
     decoding.py       the exceptions that decoding untrusted input can raise
     zstd.py           Zstandard compression, imported on first use
-    text_files.py     decodes text files in UTF-8 or UTF-16
+    text_files.py     decodes text, JSON, TOML and PEM files
     other_name.py     makes the package importable as both `moot` and `cluster`
     durable_files.py  replaces small files atomically and durably
     own_folders.py    keeps data and secrets directories private and out of git

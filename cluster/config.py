@@ -17,7 +17,6 @@ import dataclasses
 import difflib
 import json
 import re
-import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
@@ -27,7 +26,7 @@ from cluster import ids
 from cluster.environment import collector, is_service_link, sampled_permille, selects_otlp_http, tracing_disabled_by
 from cluster.errors import ConfigurationInvalid, InvalidName
 from cluster.ids import NodeId
-from cluster.text_files import text_of
+from cluster.text_files import InvalidToml, toml_of
 
 ENVIRONMENT_PREFIX = "MOOT_"
 FSYNC_MODES = ("auto", "inline", "thread")
@@ -976,10 +975,10 @@ def load(
 
 def _read(path: Path) -> dict[str, Any]:
     try:
-        return tomllib.loads(text_of(path.read_bytes()))
+        return toml_of(path.read_bytes())
     except OSError as error:
         raise ConfigurationInvalid(f"cannot read {path}: {error.strerror}", field="config", value=path) from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+    except (InvalidToml, UnicodeDecodeError) as error:
         raise ConfigurationInvalid(f"{path} is not valid TOML: {error}", field="config", value=path) from error
 
 

@@ -1,16 +1,39 @@
 """Decoding of user-supplied text files.
 
 Windows editors and shells add a byte order mark (BOM) or write UTF-16, and certificate files may have non-ASCII comments.
+Text that was copied from a chat or a web page has typical syntax errors, which the parsers' own messages do not explain.
 """
 
 from __future__ import annotations
 
 import codecs
-from typing import Final
+import json
+import re
+import tomllib
+from typing import Any, Final
 
 _UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 MARKS: Final = (codecs.BOM_UTF8, *_UTF_16)
 """The byte order marks that `text_of` recognizes."""
+_LINE_END: Final = re.compile(r"\r\n?")
+_TOML_PLACE: Final = re.compile(r"\(at line (\d+), column (\d+)\)\Z")
+_MISTAKES: Final = {
+    "```": "remove the Markdown code fence",
+    "[\u00a0\u202f]": "replace the no-break space with a plain space",
+    "[\u200b\ufeff]": "remove the invisible character",
+    "[\u2018\u2019\u201c\u201d\u201e\u00ab\u00bb]": "replace the curly quotes with straight quotes",
+    "/[/*]": "remove the comment",
+}
+"""The advice for a syntax error, by the pattern of the text at which the parser stopped."""
+
+
+class InvalidToml(ValueError):
+    """A syntax error in TOML. Unlike the message, `advice` never quotes the file; it is empty if there is none."""
+
+    def __init__(self, message: str, line: int, advice: str) -> None:
+        super().__init__(f"{message}: {advice}" if advice else message)
+        self.line = line
+        self.advice = advice
 
 
 def text_of(data: bytes) -> str:
@@ -23,6 +46,53 @@ def utf8_of(data: bytes) -> bytes:
     return text_of(data).encode()
 
 
-def certificates_of(pem: str) -> str:
-    """Strip non-ASCII characters, which `ssl` rejects, from the comments between PEM certificates."""
-    return pem.encode("ascii", "ignore").decode()
+def json_of(content: bytes | str, **options: Any) -> Any:
+    """Parse JSON, with the options of `json.loads`. Raises ValueError, which never quotes the file, or RecursionError."""
+    text = _decoded(content)
+    try:
+        return json.loads(text, **options)
+    except json.JSONDecodeError as error:
+        before, rest = text[: error.pos].rstrip(), text[error.pos :]
+        if not text.strip():
+            cause = "it is empty"
+        elif before.endswith(",") and rest.startswith(("]", "}")):  # Python 3.13 says so itself
+            cause = "remove the trailing comma"
+        else:
+            cause = _advice(rest) or error.msg
+        raise json.JSONDecodeError(cause, text, error.pos) from None
+
+
+def toml_of(content: bytes | str) -> dict[str, Any]:
+    """Parse a TOML file with any line endings. Raises InvalidToml or UnicodeDecodeError."""
+    text = _LINE_END.sub("\n", _decoded(content))
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        lines, place = text.split("\n"), _TOML_PLACE.search(str(error))
+        if place is None:
+            raise InvalidToml(str(error), len(lines), "") from None
+        line, column = map(int, place.groups())
+        raise InvalidToml(str(error), line, _advice(lines[line - 1][column - 1 :])) from None
+
+
+def cause_without_secrets(error: Exception) -> str:
+    """Explain why a JSON file of keys could not be loaded. The error's own message might quote a key."""
+    if isinstance(error, KeyError):
+        return f"the member {error} is missing"
+    return str(error) if isinstance(error, json.JSONDecodeError) else "a value is damaged; copy the original file again"
+
+
+def plain_pem(content: bytes | str) -> str:
+    """Normalize PEM to what OpenSSL accepts: printable ASCII without indentation or blank lines."""
+    if isinstance(content, bytes):
+        content = content.decode("utf-16" if content.startswith(_UTF_16) else "utf-8", "ignore")
+    lines = (re.sub("[^ -~]", "", line).strip() for line in content.replace("\u00a0", " ").splitlines())
+    return "".join(f"{line}\n" for line in lines if line)
+
+
+def _decoded(content: bytes | str) -> str:
+    return text_of(content) if isinstance(content, bytes) else content.removeprefix("\ufeff")
+
+
+def _advice(rest: str) -> str:
+    return next((advice for pattern, advice in _MISTAKES.items() if re.match(pattern, rest)), "")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from functools import cache
+from importlib.machinery import SourceFileLoader
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import Any, Final
@@ -51,7 +52,7 @@ def _imported(file: Path) -> Any:
     sys.path[:0] = [str(folder) for folder in dict.fromkeys((root, file.parent)) if str(folder) not in sys.path]
     if (root / PROJECT).is_file() and b"[tool.moot]" in (root / PROJECT).read_bytes():
         sys.meta_path.insert(0, BundleFinder(root))
-    spec = spec_from_file_location(file.stem, file)
+    spec = spec_from_file_location(file.stem, file, loader=SourceFileLoader(file.stem, str(file)))  # for any extension
     assert spec is not None
     assert spec.loader is not None
     module = sys.modules[file.stem] = module_from_spec(spec)

@@ -12,7 +12,6 @@ Invariant: a stroke refers only to characters from its own author and from the o
 
 from __future__ import annotations
 
-import json
 import random
 from collections import Counter
 from collections.abc import Iterable
@@ -21,6 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.demo.recording import NotARecording, Patch, patch_of, unpacked
+from cluster.text_files import json_of
 
 CONCURRENT: Final = "concurrent"
 AUTHORS: Final = 2
@@ -176,7 +176,7 @@ Transaction = tuple[int, list[int], list[Patch]]
 
 def _read(path: Path) -> Any:
     try:
-        return json.loads(unpacked(path))
+        return json_of(unpacked(path))
     except ValueError as error:
         raise NotARecording(f"{path} is not a recording: {error!r}") from None
 

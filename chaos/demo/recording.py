@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.text_files import json_of
+
 DEFAULT: Final = Path(__file__).parent / "recording.json.gz"
 BYTES_MAX: Final = 256 * 1024 * 1024
 
@@ -62,7 +64,7 @@ def load(path: Path = DEFAULT) -> Recording:
     Raises NotARecording, or OSError when the file cannot be read.
     """
     try:
-        found = json.loads(unpacked(path))
+        found = json_of(unpacked(path))
         transactions = [[patch_of(patch) for patch in each["patches"]] for each in found["txns"]]
         start, end = found["startContent"], found["endContent"]
     except (ValueError, KeyError, TypeError) as error:

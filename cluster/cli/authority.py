@@ -14,7 +14,7 @@ from cluster.cli.space import checked_space
 from cluster.client.credentials import certificate_of
 from cluster.command_errors import WrongUsage
 from cluster.errors import InvalidRequest
-from cluster.text_files import utf8_of
+from cluster.text_files import json_of, utf8_of
 
 Reason = Annotated[str, typer.Option("--reason", help="Reason for the change, for the audit log.", metavar="TEXT")]
 
@@ -186,10 +186,13 @@ def _key_set(path: Path | None) -> bytes:
 
     try:
         keys = utf8_of(Path(os.path.expanduser(path)).read_bytes())
+        json_of(keys)  # explains syntax errors
         read_key_set(keys)
     except (OSError, UnicodeDecodeError) as error:
         why = error.strerror if isinstance(error, OSError) else "it is not a text file"
         raise WrongUsage(f"cannot read {path}: {why}", state="nothing was sent") from None
     except InvalidRequest as error:
         raise WrongUsage(f"{path}: {error.message}", state="nothing was sent") from None
+    except (ValueError, RecursionError) as error:
+        raise WrongUsage(f"{path}: invalid JWK Set: {error}", state="nothing was sent") from None
     return keys

@@ -17,7 +17,7 @@ from cluster.command_errors import WrongUsage
 from cluster.errors import DocumentExists
 from cluster.ids import DocumentId, Position
 from cluster.overview.words import counted
-from cluster.text_files import text_of
+from cluster.text_files import json_of, text_of
 
 Address = Annotated[str, typer.Argument(help="Document address: SPACE/KEY.", metavar="DOCUMENT")]
 Payload = Annotated[
@@ -50,7 +50,7 @@ def _payload(text: str) -> bytes:
             f"{what} not valid UTF-8 at byte {error.start}", state="nothing was sent", next_step="save the file as UTF-8"
         ) from None
     try:
-        decoded = json.loads(written)
+        decoded = json_of(written)
     except (ValueError, RecursionError) as error:
         next_step = "correct the file" if file else """quote them for the shell: '{"text": "hello"}'"""
         if not _CURLY_QUOTES.isdisjoint(written):

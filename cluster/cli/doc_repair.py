@@ -30,7 +30,7 @@ from cluster.overview.words import counted
 from cluster.replay.timeline import at as position_at
 from cluster.replay.timeline import repaired
 from cluster.shard.model.document import decode_record
-from cluster.text_files import text_of
+from cluster.text_files import json_of
 
 Patch = list[dict[str, Any]]
 
@@ -109,13 +109,13 @@ def _operations(given: str) -> Patch:
     written = given.lstrip().startswith("[")
     what = f"{'the patch' if written else given} is not a JSON array of operations"
     try:
-        operations = json.loads(given if written else text_of(Path(given).read_bytes()))
+        operations = json_of(given if written else Path(given).read_bytes())
         if isinstance(operations, list):
             return operations
     except OSError as error:
         what = f"cannot read {given}: {error.strerror}"
-    except (ValueError, RecursionError):
-        pass
+    except (ValueError, RecursionError) as error:
+        what += f": {error}"
     raise WrongUsage(
         what,
         state="nothing was sent",

@@ -139,7 +139,7 @@ def _source_of(path: Path) -> _Source | None:
     if typescript is not None:
         return _Source(typescript.name, typescript_command(path), saved_files(path))
     manifest = document_path(path)
-    if manifest.name != MANIFEST:
+    if manifest.name.lower() != MANIFEST:
         return None
     module = module_of(manifest)
     source = source_of(module)

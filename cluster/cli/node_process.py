@@ -98,7 +98,7 @@ def _with_invitation(configuration: NodeConfig) -> NodeConfig:
     if not line:
         if sys.stdin.isatty():
             err.print("Paste what `moot node invite` printed, and press Enter:")
-        line = sys.stdin.readline()
+        line = sys.stdin.buffer.readline().replace(b"\0", b"").decode("ascii", "ignore")  # it may be in UTF-16
     return replace(configuration, invitation=Invitation.parse(line).text)
 
 

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import os
 import sys
-import tomllib
 from asyncio.subprocess import PIPE, STDOUT
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -15,7 +14,7 @@ from typing import Final
 from cluster.cli.worker import GRACE_S
 from cluster.local.local_cluster import LocalCluster, environment_of_children
 from cluster.other_name import PACKAGE
-from cluster.text_files import text_of
+from cluster.text_files import toml_of
 from cluster.workers.loading import worker_files
 
 END_S: Final = GRACE_S + 5
@@ -27,7 +26,7 @@ def has_workers(folder: Path) -> bool:
     Other directories are not searched, as they may be large.
     """
     try:
-        tool = tomllib.loads(text_of((folder / "pyproject.toml").read_bytes())).get("tool", {})
+        tool = toml_of((folder / "pyproject.toml").read_bytes()).get("tool", {})
     except (OSError, ValueError):
         return False
     return "moot" in tool and bool(worker_files(folder))

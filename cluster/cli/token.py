@@ -58,7 +58,7 @@ def create(
 
     Example: moot token create alice@staff --ttl 1h
     """
-    if context is not None and context.suffix != SUFFIX:
+    if context is not None and context.suffix.lower() != SUFFIX:
         raise WrongUsage(
             f"for this command, --context names a file to write, but {str(context)!r} does not end in {SUFFIX}",
             state="nothing was sent",

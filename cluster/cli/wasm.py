@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 import subprocess
 from pathlib import Path
@@ -12,10 +11,17 @@ import typer
 
 from cluster.cli.output import command, if_json, out, say
 from cluster.command_errors import WrongUsage
-from cluster.documents.deploy.bundle import MANIFEST, PACKAGE_JSON, document_path, from_path, source_in_typescript
+from cluster.documents.deploy.bundle import (
+    MANIFEST,
+    PACKAGE_JSON,
+    check_file_names,
+    document_path,
+    from_path,
+    source_in_typescript,
+)
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.projects.compilers import build_command, source_of
-from cluster.text_files import text_of
+from cluster.text_files import json_of
 from cluster.typescript.building import build_command as typescript_command
 
 HERE: Final = Path()
@@ -67,7 +73,7 @@ def check(folder: Folder = HERE) -> None:
 def module_of(manifest: Path) -> Path:
     """Return the path of the module that a manifest names. Raises InvalidBundle if it names none."""
     try:
-        return manifest.parent / json.loads(text_of(manifest.read_bytes()))["module"]  # type: ignore[no-any-return]
+        return manifest.parent / json_of(manifest.read_bytes())["module"]  # type: ignore[no-any-return]
     except (ValueError, LookupError, TypeError, RecursionError):
         _schema(manifest)  # raises an error with the cause and line number
         raise
@@ -75,9 +81,12 @@ def module_of(manifest: Path) -> Path:
 
 def _manifest(folder: Path) -> Path:
     if not any(place.is_file() for place in (folder, *(folder / name for name in (MANIFEST, "pyproject.toml", PACKAGE_JSON)))):
+        check_file_names(folder)
         raise WrongUsage(f"there is no {folder / MANIFEST}", next_step="create a document: moot new NAME --lang c")
     found = document_path(folder)
-    if found.suffix != ".json":
+    if found.is_file() and found.suffix.lower() not in (".json", ".py"):
+        raise WrongUsage(f"{found} is not a manifest", next_step=f"pass {MANIFEST} or the project directory")
+    if found.suffix.lower() != ".json":
         raise WrongUsage(f"{found} is a Python document and does not need to be built", next_step="moot dev --check checks it")
     return found
 

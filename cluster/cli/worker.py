@@ -89,7 +89,7 @@ def worker(
     """
     if not path.exists():
         raise WrongUsage(f"there is no {path}", state="nothing was started")
-    if path.is_file() and path.suffix != ".py":
+    if path.is_file() and path.suffix.lower() != ".py":
         raise WrongUsage(f"{path} is not a .py file", state="nothing was started")
     if not worker_files(path):
         raise WrongUsage(f"{path} has no functions with @worker", next_step="from moot.workers import worker")

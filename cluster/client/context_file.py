@@ -19,16 +19,14 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import ssl
-import tomllib
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 from cluster.errors import ConfigurationInvalid, InvalidName
 from cluster.ids import Principal
-from cluster.text_files import certificates_of, text_of
+from cluster.text_files import InvalidToml, plain_pem, toml_of
 
 FORMAT: Final = 1
 _HEAD: Final = "# How to reach a cluster of Moot. Keep this file secret: whoever has it can act as its owner.\n"
@@ -90,7 +88,7 @@ class Context:
             if (value := str(getattr(self, name)))
         ]
         if self.ca:
-            lines.append(f"ca = '''\n{self.ca.strip()}\n'''")
+            lines.append(f"ca = '''\n{plain_pem(self.ca)}'''")
         return _HEAD + "\n".join(lines) + "\n"
 
     @classmethod
@@ -101,12 +99,12 @@ class Context:
         """
         place = ""
         try:
-            values = tomllib.loads(text_of(text) if isinstance(text, bytes) else text.removeprefix("\ufeff"))
+            values = toml_of(text)
         except UnicodeDecodeError as error:
             values, place = {}, f", and byte {error.start} is not valid UTF-8"
-        except tomllib.TOMLDecodeError as error:
+        except InvalidToml as error:
             values = {}  # do not chain the parser's error, which could quote a token
-            place = "".join(f", and {line} is not valid TOML" for line in re.findall(r"line \d+", str(error)))
+            place = f", and line {error.line} is not valid TOML" + (f" ({error.advice})" if error.advice else "")
         if "format" not in values or "addresses" not in values:
             raise ContextInvalid(
                 f"{source} is not a context{place}: `moot token create --context FILE` writes one",
@@ -193,7 +191,7 @@ def check_certificate(pem: str, source: str) -> None:
     if "PRIVATE KEY" in pem:
         raise ContextInvalid(f"{source} contains a private key; clients need only the certificate", field="ca")
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificates_of(pem))
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=plain_pem(pem))
     except (ssl.SSLError, ValueError):
         raise ContextInvalid(f"{source} is not a PEM certificate", field="ca") from None
 

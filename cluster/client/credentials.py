@@ -32,7 +32,7 @@ import msgspec
 from cluster.client.context_file import Context, ContextInvalid, check_certificate, check_no_url
 from cluster.decoding import UNDECODABLE
 from cluster.errors import PASSING, TokenExpired, Unauthenticated, Unavailable
-from cluster.text_files import certificates_of, text_of
+from cluster.text_files import plain_pem, text_of
 
 logger = logging.getLogger(__name__)
 
@@ -248,11 +248,9 @@ def certificate_of(ca: str | os.PathLike[str]) -> str:
     if "-----BEGIN" not in text:
         source = str(ca)
         try:
-            text = text_of(Path(os.path.expanduser(ca)).read_bytes())
+            text = plain_pem(Path(os.path.expanduser(ca)).read_bytes())
         except OSError as error:
             raise ContextInvalid(f"cannot read {source}: {error.strerror}", field="ca") from None
-        except UnicodeDecodeError:
-            raise ContextInvalid(f"{source} is not a PEM certificate", field="ca") from None
     check_certificate(text, source)
     return text
 
@@ -299,7 +297,7 @@ def tls_context(ca: str | None, *, names: bool = True) -> ssl.SSLContext:
     if ca is None:
         context.verify_mode = ssl.CERT_NONE
     elif ca:
-        context.load_verify_locations(cadata=certificates_of(ca))
+        context.load_verify_locations(cadata=plain_pem(ca))
         if all(each["subject"] == CLUSTER_AUTHORITY for each in context.get_ca_certs()):
             # All cluster keys use this curve. With OpenSSL's default list, a handshake costs both sides four times as much.
             context.set_ecdh_curve("prime256v1")

@@ -26,7 +26,7 @@ from cluster.decoding import UNDECODABLE
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.logs import log_event
 from cluster.security.key_sets import KEY_SET_BYTES_MAX, read_key_set
-from cluster.text_files import certificates_of
+from cluster.text_files import plain_pem
 
 TIMEOUT_S: Final = 5.0
 DISCOVERY: Final = "/.well-known/openid-configuration"
@@ -58,7 +58,7 @@ async def fetch_keys(issuer: str, ca: str = "") -> tuple[SigningKey, ...]:
     """Fetch the keys that an issuer currently publishes. ca: see `Issuer`. Raises InvalidRequest with the cause."""
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            trust = await asyncio.to_thread(ssl.create_default_context, cadata=certificates_of(ca) or None)
+            trust = await asyncio.to_thread(ssl.create_default_context, cadata=plain_pem(ca) or None)
             base = issuer.rstrip("/")
             found = await _get(base + DISCOVERY, trust)
             if found.status not in (OK, NOT_FOUND):

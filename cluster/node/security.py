@@ -33,6 +33,7 @@ from cluster.security.sealing import Seal
 from cluster.security.secrets import Secrets, SecretsFolder
 from cluster.security.tls import gateway_context, show
 from cluster.security.tokens import TokenSigner, TokenVerifier
+from cluster.text_files import plain_pem
 from cluster.transport.authentication import PeerAuthenticator
 
 RENEWAL_CHECK_S: Final = 60.0
@@ -271,8 +272,11 @@ class ClientCertificate:
         return [(found.st_mtime_ns, found.st_size) for found in (each.stat() for each in self._files)]
 
     def _read(self) -> ssl.SSLContext:
-        certificate, key = (each.read_bytes() for each in self._files)
-        context = gateway_context(Certificate(certificate + b"\n", key))
+        certificate, key = (plain_pem(each.read_bytes()).encode() for each in self._files)
+        for file, pem, label in zip(self._files, (certificate, key), ("CERTIFICATE", "PRIVATE KEY"), strict=True):
+            if f"{label}-----".encode() not in pem:  # OpenSSL would not say which file is wrong
+                raise ValueError(f"{file} contains no {label.lower()}")
+        context = gateway_context(Certificate(certificate, key))
         self.expires_s = expires_s(certificate)
         if self.expires_s < time.time():
             _log.error(

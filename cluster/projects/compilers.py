@@ -31,11 +31,14 @@ _WIT: Final = files("cluster.wasm") / "moot.wit"
 
 def source_of(module: Path) -> Path:
     """Return the source file of a module. Raises WrongUsage if there is none."""
-    if module.suffix != ".wasm":
+    if module.suffix.lower() != ".wasm":
         raise WrongUsage(f"the module in document.json must be a .wasm file, not {module.name!r}", state="nothing was built")
     sources = [module.with_suffix(suffix) for suffix in SUFFIXES]
     found = [source for source in sources if source.is_file()]
     if not found:
+        for source in sources:  # compilers choose the language by the extension, and take .C for C++
+            if (upper := source.with_suffix(source.suffix.upper())).is_file():
+                raise WrongUsage(f"{upper} has an upper-case extension: rename it to {source.name}", state="nothing was built")
         raise WrongUsage(
             f"{module.name} has no source: there is no {' and no '.join(map(str, sources))}",
             state="nothing was built",

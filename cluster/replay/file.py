@@ -8,7 +8,6 @@ the document's checkpoint from before the remaining ones. A redacted export has 
 from __future__ import annotations
 
 import base64
-import json
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -19,7 +18,7 @@ from cluster.errors import InvalidRequest
 from cluster.ids import DocumentId, Position
 from cluster.shard.apply.aborts import abort_in
 from cluster.shard.model.entries import Abort, CommandKind, HistoryRow, command_seed
-from cluster.text_files import text_of
+from cluster.text_files import json_of
 from cluster.v1 import admin_pb2
 
 FORMAT: Final = 1
@@ -55,6 +54,10 @@ class _Row(_Timed):
     code: str
     answer: str
     code_hash: str
+
+    def __post_init__(self) -> None:
+        if not self.kind.islower() or self.kind.upper() not in CommandKind.__members__:
+            raise ValueError(f"unknown command kind {self.kind[:40]!r}")
 
 
 class _History(msgspec.Struct):
@@ -156,7 +159,7 @@ def abort_of_row(row: dict[str, Any]) -> Abort | None:
 def read_export(path: Path) -> dict[str, Any]:
     """Read an exported history. Raises InvalidRequest if the file is malformed, or OSError if it cannot be read."""
     try:
-        exported = json.loads(text_of(path.read_bytes()))
+        exported = json_of(path.read_bytes())
         if not isinstance(exported, dict):
             raise ValueError("it is not a JSON object")
         if exported["format"] != FORMAT:

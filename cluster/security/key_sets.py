@@ -24,6 +24,10 @@ SHARED_SECRET: Final = (
     "this issuer signs with a shared secret (HS256), which would let any verifier forge tokens; "
     "configure it to use a key pair. Supabase: Project Settings, JWT Keys, migrate to JWT signing keys and rotate them"
 )
+_NO_KEY: Final = (
+    "the JWK Set contains no key that can verify signatures; such a key has a `kid`, no `use` other than sig, and the `kty` "
+    f"EC, OKP or RSA (at least {RSA_BITS_MIN} bits)"
+)
 
 
 class _KeySet(msgspec.Struct):
@@ -46,7 +50,7 @@ def read_key_set(data: bytes | str) -> tuple[SigningKey, ...]:
     usable = {key.id: key for each in given if (key := _signing_key(each)) is not None}
     if not usable:
         shared = all(each.get("kty") == "oct" for each in given)
-        raise InvalidRequest(SHARED_SECRET if shared else "the JWK Set contains no key that can verify signatures")
+        raise InvalidRequest(SHARED_SECRET if shared else _NO_KEY)
     return tuple(usable[name] for name in sorted(usable))
 
 

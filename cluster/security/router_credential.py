@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 from cluster.errors import ConfigurationInvalid
 from cluster.security.certificates import Certificate, Proof
 from cluster.security.secrets import Secrets
-from cluster.text_files import text_of
+from cluster.text_files import cause_without_secrets, json_of
 
 FORMAT: Final = 1
 
@@ -71,9 +71,9 @@ class RouterCredential:
     def decode(cls, data: bytes, source: str) -> RouterCredential:
         """Parse a credential. Raises ConfigurationInvalid, which names `source` and never quotes a key."""
         try:
-            values = json.loads(text_of(data))
-            if values["format"] != FORMAT:
-                raise ValueError
+            values = json_of(data)
+            if values["format"] not in (FORMAT, str(FORMAT)):
+                raise invalid_credential(source, f"this release supports only format {FORMAT}")
             return cls(
                 int(values["number"]),
                 values["authority_certificate"].encode(),
@@ -81,14 +81,14 @@ class RouterCredential:
                 Certificate(values["gateway_certificate"].encode(), values["gateway_key"].encode()),
                 Ed25519PrivateKey.from_private_bytes(bytes.fromhex(values["page_key"])),
             )
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-            raise invalid_credential(source) from None
+        except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+            raise invalid_credential(source, cause_without_secrets(error)) from None
 
 
-def invalid_credential(source: str) -> ConfigurationInvalid:
+def invalid_credential(source: str, cause: str = "a certificate or key is damaged") -> ConfigurationInvalid:
     """Return the error for a file that does not contain a usable credential."""
     return ConfigurationInvalid(
-        f"{source} is not a valid router credential (see `moot secrets router`)", field="router_credential"
+        f"{source} is not a valid router credential (see `moot secrets router`): {cause}", field="router_credential"
     )
 
 

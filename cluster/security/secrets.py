@@ -14,7 +14,6 @@ Invariant: these files are durable before the node uses their contents. Secrets 
 from __future__ import annotations
 
 import base64
-import binascii
 import json
 import math
 import os
@@ -32,7 +31,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 from cluster.durable_files import replace_file, sync_directory
 from cluster.errors import ConfigurationInvalid, StorageDamaged
 from cluster.security.certificates import Certificate, CertificateAuthority, certificate_fingerprint, key_pem
-from cluster.text_files import text_of
+from cluster.text_files import cause_without_secrets, json_of
 
 FORMAT: Final = 1
 GOSSIP_KEY_BYTES: Final = 32
@@ -143,8 +142,8 @@ class Secrets:
     def decode(cls, text: str | bytes, source: str) -> Secrets:
         """Parse secrets. Raises ConfigurationInvalid, which names `source` and never quotes the secrets."""
         try:
-            values = json.loads(text_of(text) if isinstance(text, bytes) else text.lstrip("\ufeff"))
-            if values["format"] != FORMAT:
+            values = json_of(text)
+            if values["format"] not in (FORMAT, str(FORMAT)):
                 raise ConfigurationInvalid(
                     f"{source} has secrets of format {values['format']!r}, but this release supports only {FORMAT}",
                     field="secrets_file",
@@ -155,9 +154,10 @@ class Secrets:
             number, former = int(values.get("number", 0)), tuple(map(_decode_former, values.get("former", ())))
             if len(gossip_key) != GOSSIP_KEY_BYTES or not isinstance(token_key, Ed25519PrivateKey):
                 raise ValueError
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError, binascii.Error, UnsupportedAlgorithm):
+        except (ValueError, KeyError, TypeError, AttributeError, RecursionError, UnsupportedAlgorithm) as error:
             raise ConfigurationInvalid(
-                f"{source} is not a valid secrets file (see `moot secrets create`)", field="secrets_file"
+                f"{source} is not a valid secrets file (see `moot secrets create`): {cause_without_secrets(error)}",
+                field="secrets_file",
             ) from None  # the cause could quote a secret
         return cls(authority, gossip_key, token_key, number, former)
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final
 
-from cluster.documents.state.scalars import BoolType, DecimalType, FloatType, IntType, StrType
+from cluster.documents.state.scalars import BoolType, DateType, DecimalType, FloatType, IntType, StrType
 from cluster.documents.state.spellings import read
 from cluster.documents.state.tally import TallyType
 from cluster.documents.state.text import TextType
@@ -22,6 +23,11 @@ from cluster.transfer.rows import json_value
 _BOOLEANS: Final = dict.fromkeys(("true", "t", "yes", "y", "1"), True) | dict.fromkeys(("false", "f", "no", "n", "0"), False)
 _NUMBER: Final = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?", re.ASCII)
 _AMBIGUOUS: Final = re.compile(r"[+-]?[1-9]\d{0,2}[.,]\d{3}")
+_NEGATIVE: Final = re.compile(r"\A(?:\((.+)\)|(.+)-)\Z")
+"""Negative numbers as accounting software writes them."""
+_TO_ASCII: Final = {code + 0xFEE0: code for code in b"0123456789+-.,"} | {ord("\N{MINUS SIGN}"): ord("-")}
+"""Replaces the full-width forms of East Asian keyboards, and the typographic minus."""
+_DATES: Final = ("%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y", "%d %b %Y", "%d %B %Y", "%d-%b-%Y", "%b %d, %Y", "%B %d, %Y")
 
 
 def is_text(kind: StateType) -> bool:
@@ -60,6 +66,8 @@ class CellFormat:
             return float(self._number(text))
         if isinstance(inner, DecimalType):
             return str(self._number(text))
+        if isinstance(inner, DateType):
+            return _date(text)
         try:
             read(inner, text)
         except (TypeError, ValueError, InvalidName):
@@ -69,7 +77,7 @@ class CellFormat:
         return text
 
     def _number(self, text: str) -> Decimal:
-        plain = text.replace("\N{MINUS SIGN}", "-")
+        plain = _NEGATIVE.sub(r"-\1\2", text.translate(_TO_ASCII))
         if self.decimal:
             grouping = r"[.'\s]" if self.decimal == "," else r"[,'\s]"
             if re.fullmatch(rf"[+-]?[1-9]\d{{0,2}}({grouping}\d{{3}})+([{self.decimal}]\d*)?", plain):
@@ -82,3 +90,11 @@ class CellFormat:
             hint = "; thousands separators require --decimal" if grouped else ""
             raise ValueError(f"expected a number, got {text[:40]!r}{hint}")
         return Decimal(plain)
+
+
+def _date(text: str) -> str:
+    for pattern in _DATES:
+        with suppress(ValueError):
+            return datetime.strptime(text, pattern).date().isoformat()
+    hint = "; with slashes, the order of day and month is ambiguous" if re.match(r"\d\d?/", text) else ""
+    raise ValueError(f"expected a date such as 2030-01-31, got {text[:40]!r}{hint}")

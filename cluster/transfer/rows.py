@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final, TextIO
 
+from cluster.text_files import json_of
 from cluster.transfer.calls import Report
 from cluster.transfer.text_input import UNDECODED, bad_input, lines_of
 
@@ -20,6 +21,7 @@ TITLE_LINES_MAX: Final = 20
 """The number of lines in which the header is searched."""
 CELL_CHARACTERS_MAX: Final = 8 * 1024 * 1024
 
+_COMMENTS: Final = ("//", "#")
 _BAD_BYTES: Final = "it has bytes that are invalid in the file's encoding"
 
 Rows = Iterator[tuple[int, dict[str, Any]]]
@@ -33,9 +35,14 @@ def folded(name: str) -> str:
 
 def is_json(text: TextIO) -> bool:
     """Whether a file holds JSON Lines rather than CSV. Raises WrongUsage if it is empty or other JSON."""
-    first = next((line.strip() for line in lines_of(text) if not line.isspace()), "")
+    lines = (line.strip() for line in lines_of(text) if not line.isspace())
+    first = next(lines, "")
     if not first:
         raise bad_input("the file is empty")
+    if first.startswith("```"):
+        raise bad_input("the file starts with a Markdown code fence", "remove its first and last lines")
+    if first.startswith(_COMMENTS) and next((line for line in lines if not line.startswith(_COMMENTS)), "").startswith("{"):
+        raise bad_input("the file starts with a comment, which JSON Lines does not allow", "remove it")
     if first == "{" or re.match(r"\[\s*(\{|$)", first):
         program = "." if first == "{" else ".[]"
         raise bad_input("the file is JSON, but not one object per line", f"convert it: jq -c '{program}' FILE")
@@ -45,7 +52,7 @@ def is_json(text: TextIO) -> bool:
 def json_value(text: str) -> Any:
     """Parse JSON. Raises ValueError, also for a repeated member, one of whose values would be lost."""
     try:
-        return json.loads(text, object_pairs_hook=_members)
+        return json_of(text, object_pairs_hook=_members)
     except json.JSONDecodeError as error:
         raise ValueError(f"invalid JSON at character {error.pos + 1}: {error.msg}") from None
     except RecursionError:
@@ -69,7 +76,7 @@ def json_rows(text: TextIO, report: Report) -> Rows:
         try:
             if UNDECODED.search(line):
                 raise ValueError(_BAD_BYTES)
-            if not isinstance(row := json_value(line.removeprefix("\ufeff")), dict):  # concatenated files keep their marks
+            if not isinstance(row := json_value(line), dict):
                 raise ValueError("expected a JSON object")
         except ValueError as error:
             report.refuse(number, "", str(error))

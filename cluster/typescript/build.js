@@ -64,9 +64,19 @@ function packageOf(folder) {
 const onlyUtf8 = {
   name: "encoding",
   setup: (build) =>
-    build.onLoad({ filter: /\.[cm]?[jt]sx?$/, namespace: "file" }, ({ path }) => {
+    build.onLoad({ filter: /\.[cmCM]?[jtJT][sS][xX]?$/, namespace: "file" }, ({ path }) => {
       if (path.includes("/node_modules/") || buffer.isUtf8(readFileSync(path))) return undefined;
       return { errors: [{ text: `${relative(build.initialOptions.absWorkingDir, path)} is not valid UTF-8: save it with that encoding` }] };
+    }),
+};
+
+/** A plugin that loads files such as BOOK.TS. esbuild knows only lower-case extensions. */
+const anyCase = {
+  name: "extension",
+  setup: (build) =>
+    build.onLoad({ filter: /\.\w*[A-Z]\w*$/, namespace: "file" }, ({ path }) => {
+      const loader = /\.[cm]?([jt]sx?|json|css)$/.exec(path.toLowerCase())?.[1];
+      return loader && { loader, contents: readFileSync(path) };
     }),
 };
 
@@ -81,7 +91,7 @@ async function bundler(folder) {
   const esbuild = await import(pathToFileURL(found));
   const always = { bundle: true, write: false, sourcesContent: false, charset: "utf8", logLevel: "error", absWorkingDir: folder };
   return (options) =>
-    esbuild.build({ ...always, ...options, plugins: [onlyUtf8, ...(options.plugins ?? [])] }).catch((error) => {
+    esbuild.build({ ...always, ...options, plugins: [onlyUtf8, anyCase, ...(options.plugins ?? [])] }).catch((error) => {
       throw error.errors === undefined ? error : new Wrong("");
     });
 }
@@ -149,12 +159,12 @@ function described(loaded, places, file) {
 /** What pages get, by its path in build/. Each script in TypeScript that is directly in static/ is built. Its client is that of the node
     which shows the page. */
 async function staticFiles(bundle, folder) {
-  const root = join(folder, "static"), isSource = (name) => /\.tsx?$|^tsconfig.*\.json$/.test(name);
+  const root = join(folder, "static"), isSource = (name) => /\.tsx?$|^tsconfig.*\.json$/i.test(name);
   const entries = existsSync(root) ? readdirSync(root, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile()) : [];
   const isLeftByTools = (path) => /(^|\/)\.|~$|#$/.test(relative(root, path));
   const paths = entries.map((entry) => join(entry.parentPath ?? entry.path, entry.name)).filter((path) => !isLeftByTools(path));
   const plain = paths.filter((path) => !isSource(basename(path))).map((path) => [path.slice(folder.length + 1), readFileSync(path)]);
-  const entryPoints = paths.filter((path) => dirname(path) === root && /(?<!\.d)\.tsx?$/.test(path));
+  const entryPoints = paths.filter((path) => dirname(path) === root && /(?<!\.d)\.tsx?$/i.test(path));
   if (entryPoints.length === 0) return plain;
   const setup = (build) => build.onResolve({ filter: /^moot-client$/ }, () => ({ path: "/-/moot.js", external: true }));
   const { outputFiles } = await bundle({

@@ -7,6 +7,8 @@ import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from importlib import import_module, invalidate_caches
+from importlib.machinery import SourceFileLoader
+from importlib.util import find_spec, module_from_spec, spec_from_loader
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
@@ -108,10 +110,25 @@ def _module(file: Path) -> ModuleType:
         )
     if str(folder) not in sys.path:
         sys.path.insert(0, str(folder))
-    module = import_module(".".join(parts))
+    name = ".".join(parts)
+    module = import_module(name) if file.suffix == ".py" or find_spec(name) else _from_file(name, _root(file) / file.name)
     origin = getattr(module, "__file__", None)
     if origin is None or not file.samefile(origin):
         raise ValueError(f"{file} has the same name as another module, {origin or module.__name__}: rename it")
+    return module
+
+
+def _from_file(name: str, file: Path) -> ModuleType:
+    """Import a file such as `JOBS.PY`, which Python finds by itself only on Windows."""
+    loader = SourceFileLoader(name, str(file))
+    spec = spec_from_loader(name, loader)
+    assert spec is not None, "the loader is given"
+    module = sys.modules[name] = module_from_spec(spec)
+    try:
+        loader.exec_module(module)
+    except BaseException:
+        del sys.modules[name]
+        raise
     return module
 
 

@@ -52,6 +52,13 @@ def test_a_history_is_read_as_shells_and_editors_write_it(game: Simulation, tmp_
     assert read_export(file) == exported
 
 
+def test_an_unknown_command_kind_is_refused(game: Simulation, tmp_path: Path) -> None:
+    file = tmp_path / "game.json"
+    file.write_text(json.dumps(game.history()).replace('"create"', '"CREATE"'))
+    with pytest.raises(InvalidRequest, match=r"unknown command kind 'CREATE'.*commands\[0\]"):
+        read_export(file)
+
+
 def test_a_file_that_is_no_history_is_refused_with_its_name_and_the_cause(game: Simulation, tmp_path: Path) -> None:
     exported = game.history()
     row = {name: value for name, value in exported["commands"][0].items() if name != "answer"}

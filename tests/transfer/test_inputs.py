@@ -93,6 +93,18 @@ async def test_a_refusal_names_its_line_and_cause(row: bytes, cause: str) -> Non
     assert cause in problem.cause
 
 
+@pytest.mark.parametrize("cells", ["(2,5);2024/02/01", "2.5-;01.02.2024", "-\uff12.\uff15;1 Feb 2024"])
+async def test_unambiguous_numbers_and_dates_are_converted(cells: str) -> None:
+    states, _ = await imported(f"key;price;born\na;{cells}".encode())
+    assert (states["a"]["price"], states["a"]["born"]) == ("-2.5", "2024-02-01")
+
+
+@pytest.mark.parametrize(("first", "cause"), [("```jsonl", "code fence"), ("// exported", "comment")])
+async def test_text_above_json_lines_is_named(first: str, cause: str) -> None:
+    with pytest.raises(WrongUsage, match=cause):
+        await imported(f'{first}\n{{"key": "a"}}\n'.encode())
+
+
 async def test_options_resolve_ambiguous_numbers_and_unknown_columns() -> None:
     data = b"id;full_name;price;note\na;x;1.234;y\n"
     with pytest.raises(WrongUsage, match="line 1: 'note' is not a field"):

@@ -51,3 +51,16 @@ def test_moot_dev_builds_a_file_that_is_older_than_the_last_build_beside_a_lock_
     with ModuleBuilder(node, print) as builder:
         builder.look_at_files(wait=True)
     assert "older.ts:1:" in node.findings
+
+
+def test_extensions_may_be_in_upper_case(tmp_path: Path) -> None:
+    made = project(with_packages(tmp_path), "BOOK", (DOCUMENTS / "auction.ts").read_text())
+    build(made)
+    manifest = (made / "build" / "document.json").read_text()
+    (made / "BOOK.ts").rename(made / "BOOK.TS")
+    (made / "package.json").write_text('{"type": "module", "moot": {"document": "BOOK.TS"}}')
+    (made / "static").mkdir()
+    (made / "static" / "PAGE.TS").write_text("console.log(1 as number);")
+    build(made)
+    assert (made / "build" / "document.json").read_text() == manifest
+    assert sorted(os.listdir(made / "build" / "static")) == ["PAGE.js", "PAGE.js.map"]

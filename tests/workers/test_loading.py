@@ -47,6 +47,11 @@ def test_a_file_that_cannot_be_imported_is_named(root: Path, name: str, content:
         load(root)
 
 
+def test_the_extension_may_be_in_upper_case(root: Path) -> None:
+    (root / "TILL.PY").write_text(TILL)
+    assert names(root) == names(root / "TILL.PY") == ["TILL.charge"]
+
+
 def test_of_two_files_with_one_name_none_is_passed_over(root: Path) -> None:
     for folder in ("mail", "money"):
         (root / folder).mkdir()

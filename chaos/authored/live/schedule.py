@@ -18,14 +18,13 @@ from __future__ import annotations
 
 import random
 import re
-import tomllib
 from collections.abc import Collection, Iterator, Sequence
 from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Meta
 
-from cluster.text_files import text_of
+from cluster.text_files import InvalidToml, text_of, toml_of
 
 LEADER: Final = "leader"
 ALL: Final = "all"
@@ -200,11 +199,11 @@ def read(data: bytes, nodes: Sequence[str] = ()) -> Schedule:
     """Parse a schedule file. `nodes` lists the nodes of an existing cluster, if one is used. Raises ScheduleInvalid."""
     try:
         text = text_of(data)
-        found = tomllib.loads(text)
+        found = toml_of(text)
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         raise ScheduleInvalid(f"line {line}: the file is not valid UTF-8 or UTF-16: {error.reason}") from None
-    except tomllib.TOMLDecodeError as error:
+    except InvalidToml as error:
         raise ScheduleInvalid(f"invalid TOML: {error}") from None
     try:
         schedule = msgspec.convert(found, Schedule)

@@ -27,7 +27,7 @@ from cluster.errors import Applied, OutcomeUnknown
 from cluster.ids import DocumentId
 from cluster.session.failures import error_of
 from cluster.session.operations import Failure
-from cluster.text_files import certificates_of
+from cluster.text_files import plain_pem
 
 AGAIN_S: Final = 0.1
 FAILED: Final = 400
@@ -78,7 +78,7 @@ class Web:
             connection.connect()
             if self._credentials.secure:
                 name = self._credentials.server_name or connection.host
-                trusted = ssl.create_default_context(cadata=certificates_of(self._credentials.ca) or None)
+                trusted = ssl.create_default_context(cadata=plain_pem(self._credentials.ca) or None)
                 connection.sock = trusted.wrap_socket(connection.sock, server_hostname=name)
                 headers = {**headers, "host": name}
             query = f"?{urlencode(request.query)}" if request.query else ""

@@ -8,11 +8,9 @@ does.
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import re
 import sys
-import tomllib
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -30,7 +28,7 @@ from cluster.documents.meter import SEMANTICS
 from cluster.documents.wasm.packing import MODULE_BYTES_MAX, packed
 from cluster.documents.wasm.source_map import BUILD, MAP
 from cluster.errors import InvalidBundle, TooLarge
-from cluster.text_files import MARKS, text_of, utf8_of
+from cluster.text_files import MARKS, InvalidToml, json_of, toml_of, utf8_of
 
 FORMAT: Final = SEMANTICS
 """The format of new bundles. All formats have the same layout; the number selects the runtime version of the code."""
@@ -184,7 +182,7 @@ def _with_module(manifest: Path) -> dict[str, bytes]:
     content = _read(manifest)
     found = {f"{manifest.stem}.json": content}
     try:
-        members = json.loads(text_of(content))
+        members = json_of(content)
         named = members["module"]
         plain = not {"", ".", ".."} & set(named.split("/"))
     except (ValueError, RecursionError, LookupError, TypeError, AttributeError):
@@ -234,7 +232,7 @@ def _with_helpers(file: Path) -> dict[str, bytes]:
                 continue
             for count in range(1, len(parts) + 1):
                 place = file.parent.joinpath(*parts[:count])
-                modules = (place.parent / f"{place.name}.py", place / "__init__.py")
+                modules = (place.parent / f"{place.name}.py", place.parent / f"{place.name}.PY", place / "__init__.py")
                 waiting += [module for module in modules if module.is_file()]
     return found
 
@@ -260,7 +258,7 @@ def document_and_class(path: Path) -> tuple[Path, str]:
 def source_in_typescript(folder: Path) -> Path | None:
     """Return the document that a project's package.json names, or None."""
     try:
-        return folder / str(json.loads(text_of((folder / PACKAGE_JSON).read_bytes()))["moot"]["document"])
+        return folder / str(json_of((folder / PACKAGE_JSON).read_bytes())["moot"]["document"])
     except (OSError, ValueError, RecursionError, LookupError, TypeError):
         return None
 
@@ -278,14 +276,15 @@ def _named_document(folder: Path) -> Path:
     file = folder / "pyproject.toml"
     if file.is_file():
         try:
-            named = tomllib.loads(text_of(file.read_bytes())).get("tool", {}).get("moot", {}).get("document")
-        except (tomllib.TOMLDecodeError, UnicodeDecodeError, AttributeError) as error:
+            named = toml_of(file.read_bytes()).get("tool", {}).get("moot", {}).get("document")
+        except (InvalidToml, UnicodeDecodeError, AttributeError) as error:
             raise InvalidBundle(f"{file} cannot be read: {error}") from None
     if named is None and (folder / MANIFEST).is_file():
         return folder / MANIFEST
     if not folder.exists():
         raise InvalidBundle(f"{folder} does not exist")
     if named is None:
+        check_file_names(folder)
         _check_json(folder / PACKAGE_JSON)
         raise InvalidBundle(
             f"{folder} is neither a Python file nor a package with an __init__.py, and has no pyproject.toml that names one: "
@@ -299,11 +298,23 @@ def _named_document(folder: Path) -> Path:
     return found
 
 
+def check_file_names(folder: Path) -> None:
+    """Raise InvalidBundle if a project file is overlooked because of its letter case, as it would be by pip and npm."""
+    for file in folder.glob("*.*"):
+        name = file.name.lower()
+        if (
+            name in (MANIFEST, PACKAGE_JSON, "pyproject.toml", "__init__.py")
+            and name != file.name
+            and not (folder / name).exists()
+        ):
+            raise InvalidBundle(f"{file} must have a lower-case name: rename it to {name}")
+
+
 def _check_json(file: Path) -> None:
     """Raise InvalidBundle if the file exists and is not valid JSON."""
     try:
         with suppress(FileNotFoundError):
-            json.loads(text_of(file.read_bytes()))
+            json_of(file.read_bytes())
     except (ValueError, RecursionError) as error:
         raise InvalidBundle(f"{file} cannot be read: {error}") from None
 

@@ -26,7 +26,7 @@ def saved_files(root: Path, suffixes: str | tuple[str, ...] = "", *, below: bool
             folders.clear()
             continue
         folders[:] = filter(is_authors, folders) if below else ()
-        for file in [Path(folder, name) for name in names if name.endswith(suffixes) and is_authors(name)]:
+        for file in [Path(folder, name) for name in names if name.lower().endswith(suffixes) and is_authors(name)]:
             with suppress(OSError):  # an editor is replacing the file, or it is a dangling link
                 found[file] = file.stat().st_mtime_ns
     return found

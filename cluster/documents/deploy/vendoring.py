@@ -15,14 +15,13 @@ from __future__ import annotations
 import ast
 import json
 import re
-import tomllib
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
 from cluster.documents.source import parsed, walk
 from cluster.errors import InvalidBundle
-from cluster.text_files import text_of
+from cluster.text_files import InvalidToml, toml_of
 
 PINS: Final = "vendored.json"
 _REQUIREMENT: Final = re.compile(r"([A-Za-z0-9](?:[A-Za-z0-9._-]*[A-Za-z0-9])?)(?:\s*==\s*([A-Za-z0-9.+!_-]+))?\Z")
@@ -34,8 +33,8 @@ def requirements(package: Path) -> list[str]:
     for file in (package / "pyproject.toml", package.parent / "pyproject.toml"):
         if file.is_file():
             try:
-                named = tomllib.loads(text_of(file.read_bytes())).get("tool", {}).get("moot", {}).get("vendor", [])
-            except (tomllib.TOMLDecodeError, UnicodeDecodeError, AttributeError) as error:
+                named = toml_of(file.read_bytes()).get("tool", {}).get("moot", {}).get("vendor", [])
+            except (InvalidToml, UnicodeDecodeError, AttributeError) as error:
                 raise InvalidBundle(f"{file} cannot be read: {error}") from None
             if not isinstance(named, list) or not all(isinstance(one, str) for one in named):
                 raise InvalidBundle(f"{file}: [tool.moot] vendor must be a list of names like 'shapes' or 'shapes==1.2'")

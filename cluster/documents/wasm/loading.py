@@ -33,7 +33,7 @@ from cluster.documents.wasm.manifest import Manifest
 from cluster.documents.wasm.packing import unpacked
 from cluster.documents.wasm.source_map import SourceMap
 from cluster.errors import InvalidBundle
-from cluster.text_files import text_of
+from cluster.text_files import json_of, text_of
 
 CODE: Final = "manifest"
 """The code of all findings about manifests."""
@@ -128,7 +128,7 @@ def module_of(bundle: Bundle) -> tuple[str, bytes]:
     """
     files = dict(bundle.files)
     try:
-        path = json.loads(text_of(files[bundle.manifest]))["module"]
+        path = json_of(files[bundle.manifest])["module"]
         module = files[path]
     except (ValueError, RecursionError, LookupError, TypeError):
         return "", b""
@@ -162,7 +162,7 @@ def load_manifest(given: CompiledManifest, origins: Mapping[str, str]) -> tuple[
     try:
         text = text_of(dict(bundle.files)[module.path])
         module.register(text)
-        members = json.loads(text)
+        members = json_of(text)
     except json.JSONDecodeError as error:
         module.discard()
         raise invalid([Finding(module.path, error.lineno, CODE, f"invalid JSON: {error.msg}", "correct it")]) from None
