@@ -53,13 +53,14 @@ pyproject.toml).
     command_errors.py the exit codes and expected failures of `moot` commands
     rewording.py      clearer wording for error messages that are part of replicated answers
     config.py         node configuration
+    environment.py    the environment variables of Kubernetes and OpenTelemetry
     access.py         the access control state of a secure cluster
     python_support.py the Python versions that run nodes and documents
     ids.py            identifiers of nodes, shards, documents and principals
     empty.py          shared empty containers
     decoding.py       the exceptions that decoding untrusted input can raise
     zstd.py           Zstandard compression, imported on first use
-    text_files.py     decodes text files in UTF-8 or UTF-16
+    text_files.py     decodes text, JSON, TOML and PEM files
     other_name.py     makes the package importable as both `moot` and `cluster`
     durable_files.py  replaces small files atomically and durably
     own_folders.py    keeps data and secrets directories private and out of git
