@@ -164,7 +164,6 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      enableServiceLinks: false
       shareProcessNamespace: true
       securityContext:
         runAsNonRoot: true
