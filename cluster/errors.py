@@ -206,6 +206,8 @@ class InvalidPayload(RejectedError):
 class InvalidArguments(RejectedError):
     """The arguments of a read or watch refer to an unknown view or do not match the view's parameters.
 
+    A message also fails with this error if an argument matches the schema, but exceeds the range of a TypeScript `int`.
+
     view: the view or table that the arguments refer to.
     argument: the parameter whose value is invalid.
     """

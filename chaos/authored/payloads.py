@@ -7,16 +7,16 @@ from typing import Any
 import msgspec
 
 from cluster.chaos.actor import ANSWERED, DECLINED, Call
+from cluster.documents import sent_values
 from cluster.documents.http.calls import answer_of
 from cluster.documents.http.requests import READ_METHODS
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.session.operations import Kind
-from cluster.simulate.document import plain, with_members
 
 
 def encoded(value: Any) -> bytes:
     """Encode parameters or an answer as a client would."""
-    return msgspec.json.encode(with_members(value), enc_hook=plain)
+    return sent_values.encode(value)
 
 
 def decoded(payload: bytes) -> Any:

@@ -29,11 +29,11 @@ from chaos.authored.timetable import Timetable
 from chaos.checkers.violation import Violation
 from chaos.sim.event_loop import SimulatedLoop
 from cluster.chaos.declaration import Chaos, Declaration, Worker
+from cluster.documents import sent_values
 from cluster.documents.handlers.context import EPOCH
 from cluster.documents.runtime import OpenAsk
 from cluster.errors import ClusterError, InvalidPayload, TooLarge
 from cluster.ids import DocumentId, Principal
-from cluster.workers import functions
 from cluster.workers.attempts import Question, attempt, chosen
 from cluster.workers.calls import call
 from cluster.workers.functions import Ask, Function
@@ -241,7 +241,7 @@ class _Served(AnsweringBackend):
         function, request = found
         arguments = function.arguments(request, replace(ask, attempt=ask.attempt + 1))
         try:
-            return functions.encoded(await call(function.function, arguments, function.timeout))
+            return sent_values.encode(await call(function.function, arguments, function.timeout))
         except Exception:
             return answer
 

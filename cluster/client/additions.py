@@ -9,6 +9,7 @@ exactly once, even if the gateway or the leader fails.
 from __future__ import annotations
 
 import asyncio
+import operator
 from collections import deque
 from collections.abc import Callable
 from typing import Generic, TypeVar
@@ -59,6 +60,8 @@ class Additions(Generic[AnswerT]):
 
     def add(self, amount: int) -> AnswerT:
         """Add to the next sum to be sent, and return its pending result. Raises InvalidPayload."""
+        if type(amount) not in (int, bool) and hasattr(amount, "__index__"):  # such as a NumPy integer
+            amount = operator.index(amount)
         if type(amount) is not int or not 1 <= amount <= ADDED_MAX:
             raise InvalidPayload(f"an increment must be an int from 1 to {ADDED_MAX}, not {amount!r:.40}", field="by")
         waiting = self._waiting

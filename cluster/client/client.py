@@ -44,7 +44,8 @@ from cluster.client.own_loop import check_answer
 from cluster.client.uploads import opened, type_of, uploaded
 from cluster.client.users import UserConnection, Users
 from cluster.client.watch import Watch
-from cluster.documents.state.blob import BLOB_BYTES_MAX, Blob, BlobReference, as_sent, downloaded, is_blob_hash
+from cluster.documents import sent_values
+from cluster.documents.state.blob import BLOB_BYTES_MAX, Blob, BlobReference, downloaded, is_blob_hash
 from cluster.errors import (
     Applied,
     ClusterError,
@@ -92,17 +93,6 @@ _DELETE: Final = Kind.DELETE.value
 _ANSWER: Final = Kind.ANSWER.value
 
 _decode = msgspec.json.decode
-
-
-def _encode(value: Any) -> bytes:
-    return msgspec.json.encode(value, enc_hook=_sent)
-
-
-def _sent(value: object) -> object:
-    """Encode a value of a type that msgspec does not support."""
-    if isinstance(value, Blob):
-        return as_sent(value)
-    raise TypeError(f"{type(value).__name__} is not a supported parameter type")
 
 
 class Answer:
@@ -338,7 +328,7 @@ class Client:
         check_key(key)
         if not isinstance(ask, str) or not 1 <= len(ask) <= ASK_CHARACTERS_MAX or not ask.isprintable():
             raise InvalidRequest("an answer must specify a valid ask ID")
-        encoded = value if isinstance(value, bytes) else _encode(value)
+        encoded = value if isinstance(value, bytes) else sent_values.encode(value)
         if idempotency_key is not None:
             place, once = _address(space, key), _checked(idempotency_key)
             request = wire.AnswerRequest(document=place, ask=ask, value=encoded, idempotency_key=once)
@@ -422,7 +412,7 @@ class Client:
         """
         check_space(space)
         page = {"where": where or {}, "start": start, "stop": stop, "limit": limit, "reverse": reverse, "after": after}
-        request = wire.FindRequest(space=space, index=index, page=_encode(page))
+        request = wire.FindRequest(space=space, index=index, page=sent_values.encode_arguments(page))
         found = await self.call(DOCUMENTS_SERVICE, "Find", request, wire.FindResponse, only_reads=True)
         return Found(found.complete, _decode(found.rows), found.next, found.left_out)
 
@@ -446,7 +436,7 @@ class Client:
         """
         check_space(space)
         page = {"where": where or {}, "start": start, "stop": stop, "limit": limit, "reverse": reverse, "after": after}
-        asked = _encode(page) if "." in name else b""
+        asked = sent_values.encode_arguments(page) if "." in name else b""
         return self._connection.watch(space, "", 0, -1, asked, self._refusals, name)
 
     async def feed(self, space: str, aggregate: str, *, after: str = "") -> AsyncIterator[FeedChange]:
@@ -612,7 +602,7 @@ class Client:
 
 
 def _body(payload: Payload) -> bytes:
-    return b"{}" if payload is None else payload if isinstance(payload, bytes) else _encode(payload)
+    return b"{}" if payload is None else payload if isinstance(payload, bytes) else sent_values.encode(payload)
 
 
 def _address(space: str, key: str) -> wire.Document:
@@ -630,7 +620,7 @@ def _checked(idempotency_key: str | bytes) -> bytes:
 
 
 def _asked(arguments: Arguments | None) -> bytes:
-    return _encode(arguments) if arguments else b""
+    return sent_values.encode_arguments(arguments) if arguments else b""
 
 
 def _place(position: Position | None) -> tuple[int, int]:

@@ -28,7 +28,8 @@ import msgspec
 from cluster.client.client import Document
 from cluster.client.conversion import converted
 from cluster.client.watch import Watch
-from cluster.documents.state.blob import Blob, BlobReference, as_sent
+from cluster.documents import sent_values
+from cluster.documents.state.blob import Blob, BlobReference
 from cluster.documents.state.scalars import JSON_INT_MAX
 from cluster.errors import Applied, ClusterError, InvalidPayload, UnknownChannel
 from cluster.ids import Position
@@ -235,15 +236,21 @@ def payload_of(parameters: Mapping[str, Any], omitted: Sequence[str]) -> dict[st
 
     Those in `omitted` are dropped if they are None, so that the handler's defaults apply.
     """
-    return {name: plain(value) for name, value in parameters.items() if value is not None or name not in omitted}
+    given = {name: value for name, value in parameters.items() if value is not None or name not in omitted}
+    payload: dict[str, Any] = plain(given)
+    return payload
 
 
 def plain(value: Any) -> Any:
     """Convert a value to the protocol's JSON form.
 
     Times get millisecond precision, and integers that JSON parsers would round become strings. The JSON encoder converts all
-    other types.
+    other types. Raises TypeError or InvalidPayload.
     """
+    return _canonical(sent_values.sendable(value))
+
+
+def _canonical(value: Any) -> Any:
     if isinstance(value, int) and abs(value) > JSON_INT_MAX:
         return str(value)
     if isinstance(value, datetime):
@@ -251,10 +258,8 @@ def plain(value: Any) -> Any:
         return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
     if isinstance(value, bytes):
         return base64.b64encode(value).decode()  # `Client.answer` would treat raw bytes as encoded JSON
-    if isinstance(value, Blob):
-        return as_sent(value)
     if isinstance(value, Mapping):
-        return {name: plain(each) for name, each in value.items()}
-    if isinstance(value, list | tuple):
-        return [plain(each) for each in value]
+        return {name: _canonical(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [_canonical(each) for each in value]
     return value

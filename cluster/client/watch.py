@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 
 from cluster.client.failures import NO_REFUSALS, error_of
+from cluster.documents import sent_values
 from cluster.documents.state.patch import apply_patch
 from cluster.ids import Position
 from cluster.session.operations import Delta, Failure, PassedEvent, events_of
 
 _decode = msgspec.json.decode
-_encode = msgspec.json.encode
 
 
 class Change:
@@ -168,7 +168,7 @@ class Watch:
         """
         self._check_use()
         self._version += 1
-        self._asked(_encode(arguments), self._version)
+        self._asked(sent_values.encode_arguments(arguments), self._version)
         return self._version
 
     def present(self, value: Mapping[str, Any] | None) -> None:
@@ -180,7 +180,7 @@ class Watch:
         delivered. If the field rejects a value, the iterator raises InvalidPayload once.
         """
         self._check_use()
-        self._presented(b"" if value is None else _encode(value))
+        self._presented(b"" if value is None else sent_values.encode(value))
 
     async def __aenter__(self) -> Watch:
         return self

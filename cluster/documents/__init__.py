@@ -19,6 +19,7 @@ stores the outcomes. It depends only on the types in that file.
     quarantine.py       temporarily rejects reads that were interrupted
     source.py           helpers for parsing and inspecting author source code
     refusal.py          the exceptions that represent refusals in clients and tests
+    sent_values.py      encodes the values that Python clients, workers and tests send
     canonical_json.py   strict JSON decoding and canonical encoding
 
 To follow a class from deployment to its first command, read deploy/ (its module list is in pipeline order),

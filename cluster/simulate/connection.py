@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from cluster.documents import sent_values
 from cluster.documents.state import apply_patch
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.ids import DocumentId, Position
@@ -77,7 +78,7 @@ class Screen:
     def show(self, arguments: Arguments) -> None:
         """Replace all arguments of views and windows. Raises InvalidArguments, in which case the screen is unchanged."""
         self._version += 1
-        self._ask(msgspec.json.encode(arguments), self._version)
+        self._ask(sent_values.encode_arguments(arguments), self._version)
         refused, self._refused = self._refused, None
         if refused is not None:
             raise refused
@@ -88,7 +89,7 @@ class Screen:
         At most 30 values are sent per second of simulated time. Beyond that, only the latest value is sent, once time has
         advanced. Raises InvalidPayload.
         """
-        self._present(b"" if value is None else msgspec.json.encode(value))
+        self._present(b"" if value is None else sent_values.encode(value))
         refused, self._refused = self._refused, None
         if refused is not None:
             raise refused

@@ -16,12 +16,12 @@ import weakref
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from enum import Enum
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
+from cluster.documents import sent_values
 from cluster.documents.declaration.aggregates import Aggregate
 from cluster.documents.declaration.document import Document
 from cluster.documents.declaration.refusals import made_again
@@ -39,9 +39,8 @@ from cluster.documents.refusal import refusal_of
 from cluster.documents.runtime import HTTP_CHANNEL, OpenAsk, Settings
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.source import parsed, walk
-from cluster.documents.state import Blob, BlobReference, Record, Refused
-from cluster.documents.state.annotations import json_form
-from cluster.documents.state.blob import BLOB_BYTES_MAX, DEFAULT_MEDIA_TYPE, as_sent, downloaded, uploaded_blob
+from cluster.documents.state import Blob, BlobReference, Refused
+from cluster.documents.state.blob import BLOB_BYTES_MAX, DEFAULT_MEDIA_TYPE, downloaded, uploaded_blob
 from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, Question
 from cluster.errors import (
     ClusterError,
@@ -532,7 +531,7 @@ class Visitor:
 
         Raises PermissionDenied if the gate denies access, or InvalidArguments.
         """
-        return self._ask(Kind.READ, "", dict(arguments or {}))
+        return self._run(Kind.READ, "", sent_values.encode_arguments(arguments or {}))
 
     def blob(self, blob: BlobReference | str, arguments: Arguments | None = None) -> Blob:
         """Download a blob by reference or hash. Raises UnknownBlob unless the visitor's view includes it, even if it exists."""
@@ -560,7 +559,7 @@ class Visitor:
 
         Raises PermissionDenied if the gate denies access, or InvalidArguments.
         """
-        screen = self._connection.watch(msgspec.json.encode(arguments or {}))
+        screen = self._connection.watch(sent_values.encode_arguments(arguments or {}))
         self._simulation.settle()
         if screen.ended is not None:
             raise screen.ended
@@ -593,7 +592,7 @@ class Visitor:
         return Http(lambda method, payload: self._run(Kind.READ if method == "GET" else Kind.SEND, HTTP_CHANNEL, payload))
 
     def _ask(self, kind: Kind, channel: str, content: Any) -> Any:
-        return self._run(kind, channel, msgspec.json.encode(with_members(content), enc_hook=plain))
+        return self._run(kind, channel, sent_values.encode(content))
 
     def _run(self, kind: Kind, channel: str, payload: bytes) -> Any:
         reply = self._reply(kind, channel, payload)
@@ -632,26 +631,6 @@ def ended(exported: dict[str, Any]) -> datetime | None:
     """Return the time at which a history ends, or None if it records none."""
     latest_ms = max((row["time_ms"] for row in exported["commands"]), default=exported.get("seen", {}).get("time_ms"))
     return None if latest_ms is None else EPOCH + timedelta(milliseconds=latest_ms)
-
-
-def with_members(value: Any) -> Any:
-    """Encode Enum members in arguments as the state does. msgspec would use their values, which may have any type."""
-    if isinstance(value, Enum):
-        return json_form(value)
-    if isinstance(value, dict):
-        return {with_members(name): with_members(each) for name, each in value.items()}
-    return [with_members(each) for each in value] if type(value) in (list, tuple) else value
-
-
-def plain(value: object) -> object:
-    """Encode the non-JSON values that tests pass as arguments."""
-    if isinstance(value, Principal):
-        return str(value)
-    if isinstance(value, Blob):
-        return as_sent(value)
-    if isinstance(value, Record):
-        return json_form(value)
-    raise TypeError(f"{type(value).__name__} cannot be sent as an argument")
 
 
 def bundle_of(cls: type[Document]) -> tuple[bytes, Path]:

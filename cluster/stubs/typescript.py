@@ -65,6 +65,13 @@ export interface Transport {
   read(): Promise<string>;
   delete(): Promise<void>;
 }"""
+ENCODE: Final = """\
+  // The types allow NaN and Infinity, which JSON would turn into null.
+  const encode = (body: object): string =>
+    JSON.stringify(body, (name, value: unknown) => {
+      if (typeof value === "number" && !isFinite(value)) throw new TypeError(`${name}: ${value} cannot be sent`);
+      return value;
+    });"""
 READ: Final = "  read(): Promise<string>;"
 READ_WITH_ARGUMENTS: Final = "  /** args: the arguments for views and windows. */\n  read(args?: string): Promise<string>;"
 
@@ -251,13 +258,14 @@ class _Writer:
     def _binding(self) -> list[str]:
         lines = ["", f"/** Create a {self.document} client that uses a transport. */"]
         lines.append(f"export function {self.bind}(transport: {self.own['Transport']}): {self.document} {{")
+        lines.append(ENCODE)
         lines.append("  const sent = async <T>(channel: string, parameters: object): Promise<T> =>")
-        lines.append('    JSON.parse((await transport.send(channel, JSON.stringify(parameters))) || "null") as T;')
+        lines.append('    JSON.parse((await transport.send(channel, encode(parameters))) || "null") as T;')
         lines.append("  return {")
         given = "parameters" if self.schema["construct"]["parameters"]["properties"] else ""
         body = "parameters ?? {}" if given else "{}"
-        lines.append(f"    create: async ({given}) => void (await transport.create(JSON.stringify({body}))),")
-        given, passed = ("args", "args && JSON.stringify(args)") if self.arguments else ("", "")
+        lines.append(f"    create: async ({given}) => void (await transport.create(encode({body}))),")
+        given, passed = ("args", "args && encode(args)") if self.arguments else ("", "")
         lines.append(f"    read: async ({given}) => JSON.parse(await transport.read({passed})) as {self.view},")
         lines.append("    delete: () => transport.delete(),")
         for channel, description in self.schema["channels"].items():

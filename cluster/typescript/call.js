@@ -4,7 +4,7 @@
 // calls.
 
 import { refuseLanguages } from "./languages.js";
-import { shown } from "./values.js";
+import { bare, shown } from "./values.js";
 
 /** request: undefined while the program begins. */
 export const call = { request: undefined, effects: [], log: [] };
@@ -44,6 +44,9 @@ export function below(stop) {
 /** The name of a row: 64 random bits in hexadecimal digits. */
 export const newId = () => draw().toString(16).padStart(16, "0");
 
+// With this accessor, `counts[word] = 1` would store nothing for the word "__proto__".
+delete Object.prototype.__proto__;
+
 Math.random = () => Number(draw() >> 11n) / 2 ** 53;
 
 refuseLanguages(); // before Date is another class
@@ -66,9 +69,11 @@ globalThis.console = { log, info: log, warn: log, error: log, debug: log };
 globalThis.structuredClone = function clone(value) {
   if (Array.isArray(value)) return value.map((each) => clone(each));
   if (value instanceof Set) return new Set(value);
+  if (value instanceof Map) return new Map(clone([...value]));
   if (value instanceof Date) return new Date(+value);
   if (Object(value) !== value) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, clone(each)]));
+  const copy = Object.fromEntries(Object.entries(value).map(([name, each]) => [name, clone(each)]));
+  return Object.getPrototypeOf(value) === null ? bare(copy) : copy;
 };
 
 const INSTEAD = {

@@ -1,5 +1,6 @@
 // The handler context `ctx`: the current command, and the methods that schedule alarms and contact other parties.
 
+import { jsonOf } from "../json.js";
 import { below, call, newId } from "./call.js";
 import { policyName } from "./conditions.js";
 import { elsewhere } from "./others.js";
@@ -44,7 +45,8 @@ export function contextOf(names) {
     every: (ms, alarm, args, options) => arm({ do: "every", ms: milliseconds(ms) }, alarm, args, options),
     at: (time, alarm, args, options) => arm({ do: "at", time: milliseconds(+time) }, alarm, args, options),
     cancel: (what) => tell(typeof what === "string" ? { do: "cancel", id: what } : { do: "cancel", call: nameOf(what, "alarm", "answer") }),
-    ask: (of, request, then, within) => tell({ do: "ask", of, request, then: nameOf(then, "answer"), within: milliseconds(within) }),
+    ask: (of, request, then, within) =>
+      tell({ do: "ask", of, request: jsonOf(request), then: nameOf(then, "answer"), within: milliseconds(within) }),
     send(message, to, args, { then, within, onMissing } = {}) {
       const { space = "", name } = (message?.kind === "message" && elsewhere.get(message)) || { name: nameOf(message, "message") };
       tell({

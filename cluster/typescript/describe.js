@@ -19,6 +19,13 @@ function typed({ spelt, given, before }) {
 const spelt = (types) => Object.fromEntries(Object.entries(types).map(([name, type]) => [name, type.spelt]));
 const allTyped = (types) => Object.fromEntries(Object.entries(types).map(([name, type]) => [name, typed(type)]));
 
+/** The paths at which a type has integers that handlers receive as numbers. */
+function integersIn(type, path) {
+  if (type.kind === "record") return Object.entries(type.fields).flatMap(([name, field]) => integersIn(field, `${path}.${name}`));
+  if (type.of) return integersIn(type.of.at(-1), type.kind === "maybe" ? path : `${path}.*`);
+  return type.kind === "int" ? [path] : [];
+}
+
 /**
  * The description of one document module.
  *
@@ -91,6 +98,9 @@ export class Description {
       alarm: () => taken,
       construct: () => taken,
     }[part.kind]?.() ?? {};
+    const inputs = Object.entries({ ...args, ...(body && { "request.body": body }) });
+    const integers = inputs.flatMap(([path, type]) => integersIn(type, path));
+    if (integers.length > 0) described.safe_integers = integers;
     const called = { upgrade: part.since, record_upgrade: `${part.since} ${returns?.spelt}` }[part.kind] ?? name;
     if (!ONCE.has(part.kind)) return this.#put(member, called, described, part);
     if (member in this.manifest) this.#refuse(part, `${part.kind}() is declared more than once`);

@@ -28,15 +28,15 @@ export interface Defaulted<out T, out W = T> extends Type<T, W> {
 
 export declare const bool: Type<boolean>;
 export declare const str: Type<string>;
-/** An integer up to 2 ** 53 - 1. Use `bigint` for 64 bits. */
+/** An integer up to 2 ** 53 - 1. Nodes reject larger arguments. Use `bigint` for 64 bits. */
 export declare const int: Type<number>;
 export declare const float: Type<number>;
 export declare const bigint: Type<bigint, number | string>;
-/** A decimal number of up to 34 digits, as a string such as "12.50". */
+/** A decimal number of up to 34 digits, as a string such as "12.50". Only extreme values have an exponent: "1E+40". */
 export declare const decimal: Type<string>;
 /** A timestamp with millisecond precision. */
 export declare const datetime: Type<Date, string>;
-/** A duration in milliseconds. See `seconds` and `minutes`. */
+/** A duration, rounded to milliseconds. See `seconds` and `minutes`. */
 export declare const duration: Type<number, string>;
 /** A calendar date, such as "2030-01-31". */
 export declare const date: Type<string>;
@@ -49,7 +49,7 @@ export declare function literal<const L extends readonly string[]>(...values: L)
 export declare function maybe<T, W>(of: Type<T, W>): Defaulted<T | null, W | null>;
 /** A list, which is empty by default. */
 export declare function list<T, W>(of: Type<T, W>): Defaulted<T[], W[]>;
-/** A dictionary, which is empty by default. */
+/** A dictionary, which is empty by default. It has no prototype, so test for a key with `in` or `Object.hasOwn`. */
 export declare function dict<T, W>(of: Type<T, W>): Defaulted<Record<string, T>, Record<string, W>>;
 export declare function dict<K extends string, T, W>(key: Type<K>, of: Type<T, W>): Defaulted<Record<K, T>, Record<Name<K>, W>>;
 /** A set of immutable values in insertion order, which is empty by default. */

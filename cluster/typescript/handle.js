@@ -6,7 +6,7 @@ import { BadRequest, Refused } from "./document.js";
 import { elsewhere } from "./others.js";
 import { readerOf } from "./reading.js";
 import { changes, documentOf } from "./state.js";
-import { encoded } from "./values.js";
+import { bare, encoded } from "./values.js";
 
 /** The interpreter throws null when it has no room for an error. */
 const NO_MEMORY = "it has used up its 16 MiB of memory, or has thrown null";
@@ -46,6 +46,7 @@ function valuesOf(types, json) {
 function requestOf({ body }) {
   const { http } = call.request;
   http.body = body.read(http.body);
+  bare(http.query);
   return http;
 }
 

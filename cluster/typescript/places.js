@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { SourceMap } from "node:module";
 import { join, relative } from "node:path";
 
-const LIBRARY = import.meta.dirname;
+const LIBRARY = `${import.meta.dirname}/..`;
 const DIGITS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /** A number as source maps have it: the sign in the lowest bit, and six bits in each character, of which one says that more follow. */

@@ -9,6 +9,7 @@ export function read(field, key = "") {
 /** The name of the row with a key, for a type of tables. */
 export function nameOf({ key: field, row }, key) {
   const type = row.fields[field];
+  if (type?.nameOf) return type.nameOf(key);
   return String(type === undefined || type.plain ? key : type.write(key));
 }
 

@@ -5,6 +5,7 @@ import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { createInterface } from "node:readline";
 
+import { jsonOf } from "../json.js";
 import { Refused } from "../refused.js";
 import { encoded } from "./values.js";
 
@@ -34,7 +35,8 @@ await answer(); // it has built the document
 for (const each of [kit, kit.stdin, kit.stdout, kit.stderr]) each.unref(); // it ends with the tests
 
 async function ask(request) {
-  const line = encoded(request), answered = answer(); // in this order: what has no JSON gets no answer
+  const line = encoded({ ...request, args: jsonOf(request.args), value: jsonOf(request.value) });
+  const answered = answer(); // only now, because a request that cannot be encoded gets no answer
   kit.stdin.write(`${line}\n`);
   const { ok, error, screens: news = {}, failures = [] } = await answered;
   for (const failure of failures) console.error(failure);

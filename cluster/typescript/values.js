@@ -4,14 +4,31 @@
 // copy, same: change detection, which only mutable types have. A copy is used only as the second argument of `same`, so it can
 // have a cheaper representation than the value.
 // parts: calls a function with each mutable object in a value, including the value itself.
+// nameOf: the name of the table row that has a value as its key, if that differs from the JSON form.
 // nests: whether a value can contain other mutable objects.
 
 /** A value, for messages. */
-export const shown = (value) => (typeof value === "bigint" ? `${value}n` : (JSON.stringify(value) ?? String(value)));
+export function shown(value) {
+  if (typeof value === "bigint") return `${value}n`;
+  if (typeof value === "number" || value instanceof Map || value instanceof Set) return String(value);
+  return JSON.stringify(value) ?? String(value);
+}
+
+/** Removes a dictionary's prototype, so that keys such as "constructor" find only its own entries. */
+export function bare(dictionary) {
+  Reflect.setPrototypeOf(dictionary, null);
+  return dictionary;
+}
+
+/** Whether this call has written a float that JavaScript may print as an integer beyond 2 ** 53 - 1, which nodes reject. */
+let hasLargeFloat = false;
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|\d[\d.e+-]*/g;
+const withExponent = (token) => (+token > Number.MAX_SAFE_INTEGER ? (+token).toExponential() : token);
 
 /** A value as JSON. Half a character, as `slice` leaves it of an emoji, becomes U+FFFD as in what pages send: no node reads it. */
 export function encoded(value) {
-  const json = JSON.stringify(value);
+  let json = JSON.stringify(value);
+  if (hasLargeFloat) json = json.replace(STRING_OR_NUMBER, withExponent);
   return json.includes("\\ud") ? json.replace(/\\(ud...|.)/g, (escape) => (escape.length > 2 ? "\ufffd" : escape)) : json;
 }
 
@@ -36,15 +53,47 @@ const textLike = (spelt, what, form) => plain(spelt, what, (value) => typeof val
 
 export const bool = plain("bool", "boolean", (value) => typeof value === "boolean");
 export const str = plain("str", "text", (value) => typeof value === "string");
-export const int = plain("int", "int: Math.round() makes one", Number.isSafeInteger);
-export const float = plain("float", "finite number", Number.isFinite);
-export const decimal = textLike("Decimal", 'decimal number as text, such as "12.50"', /^-?\d+(\.\d+)?$/);
+export const int = plain("int", "int: Math.round() makes one", Number.isSafeInteger).with({
+  kind: "int",
+  read(json) {
+    if (typeof json === "string") throw new RangeError(`${json} is too large for an int: declare a bigint`);
+    return json;
+  },
+});
 export const date = textLike("date", 'day, such as "2030-01-31"', /^\d{4}-\d\d-\d\d$/);
 export const uuid = textLike("UUID", "UUID", /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/);
 export const principal = plain("Principal", 'principal, such as "ann@acme"', (value) => typeof value === "string" && value.includes("@"));
 export const text = new Type("Text", { write: str.write, given: "" });
-export const tally = new Type("Tally", { write: int.write, given: 0 });
+export const tally = new Type("Tally", { read: int.read, write: int.write, given: 0 });
 export const blob = new Type("Blob", {});
+
+export const float = new Type("float", {
+  write(value) {
+    if (!Number.isFinite(value)) throw new TypeError(`${shown(value)} is no finite number`);
+    hasLargeFloat ||= Math.abs(value) > Number.MAX_SAFE_INTEGER;
+    return value;
+  },
+});
+
+const DECIMAL = /^(-?)(\d+)(?:\.(\d+))?(?:[eE]([+-]?\d+))?$/;
+const DECIMAL_DIGITS_MAX = 34, DECIMAL_PLACES_MAX = 64;
+
+/** Rewrites a decimal such as "1E-7" without its exponent, unless nodes would reject the result as too long. */
+function withoutExponent(text) {
+  if (!text.includes("E")) return text;
+  const [, sign, whole, fraction = "", exponent] = DECIMAL.exec(text);
+  const digits = whole + fraction, places = fraction.length - exponent;
+  if (places > DECIMAL_PLACES_MAX || digits.length - places > DECIMAL_DIGITS_MAX) return text;
+  if (places <= 0) return sign + BigInt(digits + "0".repeat(-places));
+  const padded = digits.padStart(places + 1, "0");
+  return `${sign}${padded.slice(0, -places)}.${padded.slice(-places)}`;
+}
+
+export const decimal = textLike("Decimal", 'decimal number as text, such as "12.50"', DECIMAL).with({
+  plain: false,
+  read: withoutExponent,
+  nameOf: (key) => withoutExponent(decimal.write(key).toUpperCase()).replace(/\.0+$|(\.\d*[1-9])0+$/, "$1"),
+});
 
 export const bigint = new Type("int", {
   plain: false,
@@ -101,6 +150,7 @@ function writeAll(into, names, typeAt, value) {
 }
 
 export const maybe = (of) => new Type(`${of.spelt} | None`, {
+  kind: "maybe",
   of: [of],
   given: null,
   plain: of.plain,
@@ -132,20 +182,25 @@ export const list = (of) => new Type(`list[${of.spelt}]`, {
 
 const mapped = (value, change) => Object.fromEntries(Object.entries(value).map(([name, each]) => [name, change(each)]));
 
+/** The entries of a Map or another collection are not its properties, and would be lost. */
+const isDictionary = (value) => Object(value) === value && !(Symbol.iterator in value);
+
 export function dict(...given) {
   const [key, of] = given.length === 1 ? [str, ...given] : given;
   return new Type(`dict[${key.spelt}, ${of.spelt}]`, {
     of: [key, of],
     given: {},
-    plain: of.plain,
-    read: (json) => (of.plain ? json : mapped(json, of.read)),
+    plain: false,
+    read: (json) => bare(of.plain ? json : mapped(json, of.read)),
     write(value) {
-      if (Object(value) !== value) throw new TypeError(`${shown(value)} is no object`);
+      if (!isDictionary(value)) throw new TypeError(`${shown(value)} is no plain object`);
+      if (Object.getPrototypeOf(value) === Object.prototype) bare(value); // the handler may keep using what it has stored
       const names = Object.keys(value);
       return writeAll({}, names.map(key.write), () => of, value);
     },
     copy: (value) => (of.copy ? mapped(value, of.copy) : { ...value }),
     same(one, other) {
+      if (!isDictionary(one)) return false;
       const names = Object.keys(one), others = Object.keys(other);
       return names.length === others.length && names.every((name, at) => name === others[at] && same(of, one[name], other[name]));
     },

@@ -22,6 +22,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final
 
+from cluster.documents import sent_values
 from cluster.errors import (
     AnsweredError,
     AskClosed,
@@ -37,7 +38,7 @@ from cluster.errors import (
     UnknownSpace,
 )
 from cluster.workers.calls import call, traceback_of
-from cluster.workers.functions import REASON_CHARACTERS_MAX, Ask, Backoff, Function, encoded
+from cluster.workers.functions import REASON_CHARACTERS_MAX, Ask, Backoff, Function
 from cluster.workers.functions import Final as End
 from cluster.workers.ledger import Entry
 from cluster.workers.task_backend import Step, TaskBackend
@@ -114,7 +115,7 @@ async def deliver(job: Job, value: Any, since: datetime | None = None) -> None:
     since: when the attempt was abandoned, if it was. Other attempts may have answered since then.
     """
     try:
-        answer = encoded(value)
+        answer = sent_values.encode(value)
     except Exception as error:
         await _settle(job, value, partial(_reject, job, f"the answer has no JSON form: {error}"))
     else:

@@ -16,10 +16,6 @@ from datetime import datetime, timedelta
 from typing import Any, Generic, ParamSpec, TypeVar
 from typing import Final as Constant
 
-import msgspec
-
-from cluster.documents.state import Record
-from cluster.documents.state.annotations import json_form
 from cluster.errors import InvalidName
 from cluster.ids import DocumentId, Principal
 from cluster.workers.requests import RequestType
@@ -200,14 +196,3 @@ def check(functions: Sequence[Function[..., Any]]) -> None:
 def _positional(function: Callable[..., Any]) -> list[inspect.Parameter]:
     kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
     return [each for each in inspect.signature(function).parameters.values() if each.kind in kinds]
-
-
-def encoded(answer: object) -> bytes:
-    """Encode an answer as JSON. Raises TypeError or ValueError."""
-    return msgspec.json.encode(answer, enc_hook=_plain)
-
-
-def _plain(value: object) -> object:
-    if isinstance(value, Record | Principal):
-        return json_form(value)
-    raise TypeError(f"{type(value).__name__} is not a valid answer type: return a Record or a plain value")

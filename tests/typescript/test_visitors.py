@@ -31,7 +31,7 @@ import { assertHidden, simulate } from "moot-client/test";
 
 setTimeout(() => process.exit(1), 90_000); // the kit does not keep Node.js running
 const note = await simulate(), ann = note.visitor("ann@acme"), screen = await ann.watch();
-await assert.rejects(ann.send("write", { text: 1n }), TypeError);
+await assert.rejects(ann.send("write", { text: NaN }), TypeError);
 await ann.send("write", { text: "" });
 await assert.rejects(ann.view(), /do not receive them: first.*IndexError/s);
 assert.throws(() => screen.view, /do not receive them: first.*IndexError/s);

@@ -5,6 +5,7 @@ class_reader.py       reads a class's handlers, fields, policies and views, and 
 class_source.py       facts about a class that only its source code reveals
 declaration.py        Declaration: the result of reading a class
 channels.py           handlers with the schemas of their parameters; views and exports
+safe_integers.py      rejects integer arguments that a JavaScript handler cannot represent
 refusals.py           serializes the arguments of refusals for the caller
 links.py              subscriptions to the exports of other documents
 messages.py           builds the messages that a document sends to other documents

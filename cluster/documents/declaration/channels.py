@@ -14,6 +14,7 @@ from typing import Any, Final
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document, anyone
 from cluster.documents.declaration.newer_values import Defaults, without_unknown
+from cluster.documents.declaration.safe_integers import safe_integers_of, unsafe_integer
 from cluster.documents.execution.blobs import sent_form
 from cluster.documents.handlers.context import NOTHING, Command, Maybe
 from cluster.documents.meter import METER, charge
@@ -23,7 +24,7 @@ from cluster.documents.state.blob import naming_uploads
 from cluster.documents.state.spellings import respelled
 from cluster.documents.state.types import NoneType
 from cluster.documents.views.record_redaction import public_form, redactor_of
-from cluster.errors import InvalidName, InvalidPayload
+from cluster.errors import InvalidArguments, InvalidName, InvalidPayload
 
 ADDING_STEPS: Final = 4
 _NONE: Final = NoneType("None")
@@ -66,6 +67,7 @@ class Channel:
 
     __slots__ = (
         "_known",
+        "_safe_integers",
         "_sent",
         "allow",
         "function",
@@ -100,6 +102,7 @@ class Channel:
         self.show = public_form(result or _NONE)
         self.takes_files = takes_files
         self._known = frozenset(parameter.name for parameter in parameters)
+        self._safe_integers = safe_integers_of(function)
         self._sent = {parameter.name: sent_form(parameter.type) for parameter in parameters}
 
     def canonical(self, given: dict[str, object], payload: bytes) -> bytes:
@@ -118,12 +121,14 @@ class Channel:
         if len(members) != len(given):
             unknown = sorted(set(given) - self._known)
             raise InvalidPayload(f"{self.name or 'construct'} has no parameter {unknown[0]!r}", parameters="other")
+        if self._safe_integers and (why := unsafe_integer(self._safe_integers, members)):
+            raise InvalidPayload(f"{self.name or 'construct'}.{why}")
         return canonical_json.encode(members)
 
     def respelled(self, given: dict[str, object]) -> bytes:
         """Convert the values of a leniently decoded payload, which `canonical` rejected, to the forms that it accepts.
 
-        Raises InvalidPayload, which names the parameter.
+        Raises InvalidPayload, or InvalidArguments for a valid value that the handler cannot represent. Both name the parameter.
         """
         types = {parameter.name: parameter.type for parameter in self.parameters}
         members = {}
@@ -136,6 +141,8 @@ class Channel:
                 kind.from_json(members[name])
             except (TypeError, ValueError, InvalidName) as error:
                 raise InvalidPayload(f"{self.name or 'construct'}.{name}: {error}", field=name) from None
+            if why := unsafe_integer(self._safe_integers, {name: members[name]}):
+                raise InvalidArguments(f"{self.name or 'construct'}.{why}", argument=name)
         return canonical_json.encode(members)
 
     def without_unknown(self, payload: bytes, defaults: Defaults) -> bytes:
@@ -188,6 +195,8 @@ class Answering(Channel):
                 self.parameters[0].type.from_json(given["value"])
         except (TypeError, ValueError, InvalidName) as error:
             raise InvalidPayload(f"invalid answer for {self.name}: {error}") from None
+        if why := unsafe_integer(self._safe_integers, given):
+            raise InvalidPayload(f"invalid answer for {self.name}: {why}")
 
     def arguments(self, payload: bytes) -> dict[str, Any]:
         """Decode the handler's argument from {"ask", "value"}. `value` is absent if there was no answer."""

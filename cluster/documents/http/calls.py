@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl, quote_plus, unquote
 
 import msgspec
 
+from cluster.documents import sent_values
 from cluster.documents.http.requests import FORM_MEDIA_TYPE, JSON_MEDIA_TYPE, Request, decoded, payload_of
 from cluster.documents.http.response_headers import response_of
 
@@ -106,7 +107,7 @@ class Requests(Generic[ResultT]):
             raise TypeError(f"unknown argument {unknown}=; use {', '.join(f'{name}=' for name in Sent.__annotations__)}")
         body, media_type = sent.get("body", b""), sent.get("media_type", "").partition(";")[0].strip().lower()
         if (json := sent.get("json")) is not None:
-            body, media_type = msgspec.json.encode(json), JSON_MEDIA_TYPE
+            body, media_type = sent_values.encode(json), JSON_MEDIA_TYPE
         elif (form := sent.get("form")) is not None:
             body = "&".join(f"{quote_plus(name)}={quote_plus(value)}" for name, value in form.items()).encode()
             media_type = FORM_MEDIA_TYPE

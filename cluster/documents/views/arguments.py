@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.documents import canonical_json
+from cluster.documents.declaration.safe_integers import safe_integers_of, unsafe_integer
 from cluster.documents.state.spellings import read
 from cluster.documents.state.table import TableType
 from cluster.documents.views.windows import check_window
@@ -62,6 +63,8 @@ def check_arguments(declaration: Declaration, raw: bytes) -> Arguments:
         spec = declaration.fields.get(name)
         if name in views:
             members = _members(name, {one.name: one.type for one in views[name].parameters}, values)
+            if why := unsafe_integer(safe_integers_of(views[name].function), members):
+                raise InvalidArguments(f"{name}.{why}", view=name)
         elif spec is not None and spec.window is not None and spec.visibility != "private":
             assert isinstance(spec.type, TableType), "nothing else has a window"
             members = check_window(name, spec.type, spec.window, values)

@@ -462,6 +462,8 @@ class DocumentClasses:
                 write._moot_names = frozenset((*old, *written))  # type: ignore[attr-defined]
             if do == "message":
                 self.declared.messages[name] = write, function.parameters
+            if do != "route":  # a route reports them itself, as a BadRequest
+                write._moot_safe_integers = handler.safe_integers  # type: ignore[attr-defined]
             self._add(place, name, mark, write, taken, answers)
 
     def _add_read(
@@ -491,7 +493,10 @@ class DocumentClasses:
             viewer = [Taken("who", _PLAIN, annotation=Principal)] if who else []
             # The manifest's "who" member declares the viewer. Keyword-only arguments cannot be mistaken for it.
             taken = [Argument(one.name, Taken.KEYWORD_ONLY, annotation=one.annotation, default=one.default) for one in taken]
-            self._add(place, name, mark, read_for if who else read_for_all, [_SELF, *viewer, *taken], answers)
+            reader: Any = read_for if who else read_for_all
+            if do == "view":
+                reader._moot_safe_integers = entry.safe_integers
+            self._add(place, name, mark, reader, [_SELF, *viewer, *taken], answers)
 
     def _function(
         self, do: Any, name: str, entry: declared.Function, args: Mapping[str, str | declared.Argument], result: str
@@ -501,6 +506,8 @@ class DocumentClasses:
         is_program = isinstance(self.declared.guest, Program)
         if is_program and entry.reads:
             raise ValueError("a JavaScript program reads the state on demand: omit `reads`")
+        if entry.safe_integers and self._semantics < 4:
+            raise ValueError("`safe_integers` requires a newer bundle format")
         reads = tuple(map(Read.parse, entry.reads))
         for asked in reads:
             if asked.field not in self._types:
@@ -522,6 +529,7 @@ class DocumentClasses:
         if isinstance(entry, declared.Route):
             typed = self._type(entry.body) if entry.body not in ("", FORM) else None
             kind = None if typed is None else state_type(typed, owner=Document)
+            made.safe_integers = entry.safe_integers
             made.body_of = body_reader(entry.body, typed, kind)
             if kind is not None and (why := table_warning(kind)):
                 self.warnings.append(("-".join(_place_of(do, name)), f"body: {why}"))

@@ -60,9 +60,11 @@ class Function(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A manifest entry for a function of the module.
 
     reads: the fields that it receives. `bids[who]` and `bids[args.name]` select one row or entry.
+    safe_integers: the paths of the integer arguments that must not exceed 2**53 - 1. Requires bundle format 4.
     """
 
     reads: tuple[str, ...] = ()
+    safe_integers: tuple[str, ...] = ()
 
 
 class Handler(Function, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -4,6 +4,7 @@
 import { LiveDocument } from "./document.js";
 import { callAll } from "./editing.js";
 import { Gateways } from "./gateways.js";
+import { jsonOf } from "./json.js";
 import { LiveQuery } from "./query.js";
 import { Refused, warn } from "./refused.js";
 import { bytesOf, Session } from "./session.js";
@@ -123,12 +124,12 @@ export class Client {
 
   /** Returns the document "space/key", by default the page's own. `options.arguments` configures its views and windows. */
   document(name = ownName(), { arguments: wanted } = {}) {
-    return this.same(LiveDocument, name, wanted);
+    return this.same(LiveDocument, name, jsonOf(wanted));
   }
 
   /** Returns a live query for an aggregate over a space ("Boards") or for a page of one of its indexes ("Boards/mine"). */
   query(space, name, page = {}) {
-    return this.same(LiveQuery, space, name, page);
+    return this.same(LiveQuery, space, name, jsonOf(page));
   }
 
   /** The same object for the same names. */

@@ -1,6 +1,7 @@
 // The client-side handle to a document: its view, its operations and its optimistic updates.
 
 import { callAll, report, TextEditing } from "./editing.js";
+import { jsonOf } from "./json.js";
 import { applyPatch, inOrder } from "./patch.js";
 import { Refused, warn } from "./refused.js";
 import { compare } from "./session.js";
@@ -74,7 +75,7 @@ export class LiveDocument {
    * `options.optimistic` returns the predicted view, which is shown until the outcome is known.
    */
   send = async (channel, parameters = {}, { signal, optimistic } = {}) => {
-    return this.write({ send: { channel: checkedName(channel), payload: parameters } }, signal, optimistic && { optimistic });
+    return this.write({ send: { channel: checkedName(channel), payload: jsonOf(parameters) } }, signal, optimistic && { optimistic });
   };
 
   /** A message was answered. Its guess goes when the view has reached the answer; at once if the message was refused. */
@@ -92,7 +93,7 @@ export class LiveDocument {
   }
 
   create = async (parameters = {}) => {
-    await this.write({ create: { payload: parameters } });
+    await this.write({ create: { payload: jsonOf(parameters) } });
   };
 
   delete = async () => {
@@ -101,7 +102,7 @@ export class LiveDocument {
 
   /** Answers an ask that the document addressed to this principal. */
   answer = async (ask, value) => {
-    return this.write({ answer: { ask: checkedName(ask), value } });
+    return this.write({ answer: { ask: checkedName(ask), value: jsonOf(value) } });
   };
 
   /** Increments a tally and resolves to its value. */
@@ -116,7 +117,8 @@ export class LiveDocument {
   };
 
   /** Changes the arguments of views and windows. If the document rejects them, the promise rejects and the old ones remain. */
-  show = (wanted) => {
+  show = async (given) => {
+    const wanted = jsonOf(given);
     const version = ++this.version;
     this.asked?.resolve(); // nobody will see what these replace
     const shown = new Promise((resolve, reject) => (this.asked = { version, resolve, reject }));
@@ -134,7 +136,7 @@ export class LiveDocument {
 
   /** Publishes a presence value, such as a cursor position, to the other viewers. null clears it. */
   present = (value) => {
-    this.presence = value ?? undefined;
+    this.presence = jsonOf(value) ?? undefined;
     this.client.ring(new Set([this.tellPresence])); // as often as the page is drawn
   };
 
@@ -161,7 +163,7 @@ export class LiveDocument {
    * accepts edits, and `options.parameters` holds its other parameters, such as the key of a row.
    */
   text = (field, { channel = "edit", parameters } = {}) => {
-    const text = new TextEditing(this, [field].flat(), checkedName(channel), parameters);
+    const text = new TextEditing(this, [field].flat(), checkedName(channel), jsonOf(parameters));
     this.texts.add(text);
     return text;
   };
