@@ -11,7 +11,7 @@ const { id: watch } = sockets[0].operations.watch;
 sockets[0].say({ events: [{ delta: { watch, position: { epoch: 1, index: 1 }, view: { count: 1 } } }] });
 const optimistic = ({ count }) => ({ count: count + 1 });
 const ends = [];
-for (const [by, signal] of [[1, AbortSignal.abort()], [1n]])
+for (const [by, signal] of [[1, AbortSignal.abort()], [NaN]])
   await clicks.send("click", { by }, { signal, optimistic }).catch(({ name }) => ends.push(name));
 console.log(JSON.stringify({ ends, view: clicks.view }));
 process.exit();

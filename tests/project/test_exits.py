@@ -61,12 +61,11 @@ ALLOWED = {
         "documents.execution.instance.DocumentInstance.state": "operators' tools",
         "documents.handlers.alarms": "arguments of alarms, and requests of asks",
         "documents.handlers.kept_values": "variables of flows, which stay in the state",
+        "documents.sent_values": "values that clients, workers and tests send",
         "documents.wasm": "what the document's own module reads",
         "replay.other_values": "operators' tools",
         "shard.held_values": "defaults in the code",
-        "simulate.document": "arguments in tests",
         "transfer.cells": "integers in the user's own file",
-        "workers.functions": "results of workers",
     },
 }
 CONSTRUCTORS = ALLOWED.keys() - {RAW_JSON}
