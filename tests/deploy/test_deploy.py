@@ -291,3 +291,16 @@ def test_configuration_samples_of_the_manual_are_legal(tmp_path: Path) -> None:
     assert [each.host for each in nodes[0].initial_nodes if each.node_id == "n1"] == [nodes[0].host]
     listed = {f"{each.host}:{each.peer_port}" for each in nodes[0].initial_nodes}
     assert set(nodes[1].join) < listed, "a later node joins the cluster of the first sample"
+
+
+@pytest.mark.parametrize("name", ["compose.yaml", "kubernetes.yaml"])
+def test_no_mapping_repeats_a_key(name):
+    """PyYAML keeps the last value, but kubectl and Compose reject the file."""
+    pending = list(yaml.compose_all((DEPLOY / name).read_text()))
+    while pending:
+        node = pending.pop()
+        if isinstance(node, yaml.MappingNode):
+            assert len({key.value for key, _ in node.value}) == len(node.value), str(node.start_mark)
+            pending += [value for _, value in node.value]
+        elif isinstance(node, yaml.SequenceNode):
+            pending += node.value
