@@ -21,7 +21,7 @@ from google.rpc import error_details_pb2, status_pb2  # type: ignore[import-unty
 
 from cluster import errors
 from cluster.errors import ClusterError
-from cluster.http2.messages import MESSAGE_SAFE, CallFailed, Outcome
+from cluster.http2.messages import MESSAGE_SAFE, CallFailed, Outcome, trailers
 from cluster.http2.status import Metadata, StatusCode
 from cluster.logs import log_event, named
 from cluster.session.failures import failure_of
@@ -32,13 +32,13 @@ from cluster.v1 import documents_pb2 as wire
 logger = logging.getLogger(__name__)
 
 DOMAIN: Final = "moot"
+TRAILERS_BYTES_MAX: Final = 3840
+"""The size limit of an encoded status. With the other headers, it fits the 4 KiB above which nginx responds with 502."""
 MESSAGE_BYTES_MAX: Final = 2304
 """The size limit of a status message after percent-encoding. The status details contain a second copy."""
 DETAIL_BYTES_MAX: Final = 1024
 DETAILS_BYTES_MAX: Final = 1400
-"""The size limits of one detail and of all details. Together with the message, they stay below the common client limit of 8 KiB
-of headers, above which a client reports RESOURCE_EXHAUSTED instead of the real error.
-"""
+"""The size limits of one detail and of all details. The message gets the remaining space."""
 JSON_DETAILS: Final = ("arguments", "names")
 """Details of a refusal that contain JSON, and are useless if truncated."""
 FIELD_BYTES_MAX: Final = 200
@@ -193,13 +193,21 @@ def fill_error(error: wire.Error, failure: Failure) -> None:
 
 
 def status_of(failure: Failure) -> Outcome:
-    """Build the final gRPC status of a failed call."""
+    """Build the final gRPC status of a failed call, truncating its message to fit."""
+    message_bytes = MESSAGE_BYTES_MAX
+    while True:
+        status = _status_with(failure, _sendable(failure.message, message_bytes))
+        if not status.details or len(trailers(*status)) <= TRAILERS_BYTES_MAX:
+            return status
+        message_bytes = message_bytes * 7 // 8
+
+
+def _status_with(failure: Failure, message: str) -> Outcome:
     metadata = _fitting(failure.details)
     metadata["retryable"] = "true" if failure.retryable else "false"
     metadata["applied"] = failure.applied
     metadata["retry_after_ms"] = str(failure.retry_after_ms)
     details: list[Message] = [error_details_pb2.ErrorInfo(reason=failure.reason, domain=DOMAIN, metadata=metadata)]
-    message = _sendable(failure.message)
     if failure.retryable:
         retry = error_details_pb2.RetryInfo()
         retry.retry_delay.FromMilliseconds(failure.retry_after_ms)
@@ -245,9 +253,9 @@ def explained(failed: CallFailed) -> Metadata:
     return status_of(failure_of(error)).trailers
 
 
-def _sendable(text: str) -> str:
-    """Truncate a message so that its percent-encoded form fits into a status."""
-    spelt = quote(text[:MESSAGE_BYTES_MAX], safe=MESSAGE_SAFE, errors="replace")[:MESSAGE_BYTES_MAX]
+def _sendable(text: str, bytes_max: int) -> str:
+    """Truncate a message so that its percent-encoded form has at most `bytes_max` bytes."""
+    spelt = quote(text[:bytes_max], safe=MESSAGE_SAFE, errors="replace")[:bytes_max]
     return unquote(re.sub("%.?$", "", spelt), errors="ignore")
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from cluster.access import Access
 from cluster.gateway.entrance import Entrance
@@ -19,9 +19,6 @@ if TYPE_CHECKING:
     from cluster.gateway.guard import App
     from cluster.gateway.http_server import HttpProtocols
     from cluster.gateway.websocket_sessions import WebSocketConnection
-
-NODES_NAMED_MAX: Final = 64
-"""How many nodes a page's Content Security Policy lists at most, to keep the header small."""
 
 
 class SharedPort:
@@ -75,7 +72,7 @@ class SharedPort:
 
     def _allows(self, path: str) -> bytes:
         scheme, dependencies = "ws" if self._names is None else "wss", self._entrance.dependencies()
-        nodes = [f"{scheme}://{address}" for address in dependencies.nodes[:NODES_NAMED_MAX]]
+        nodes = [f"{scheme}://{address}" for address in dependencies.nodes]
         return allowed(path, dependencies.logins, nodes)
 
     async def _loaded(self) -> HttpProtocols:

@@ -138,7 +138,7 @@ async def test_a_long_refusal_in_any_language_reaches_the_caller_as_what_it_is(t
     assert text.startswith(error.details() or "nothing")
     spent = sum(len(quote(part)) for part in (error.details() or "",))
     spent += sum(len(value) * 4 // 3 for _, value in error.trailing_metadata())  # type: ignore[misc]
-    assert spent < 8000, "clients commonly take 8 KiB of headers"
+    assert spent < 3900, "nginx buffers 4 KiB of headers"
 
 
 def details_of(failure: Failure) -> list[str]:
