@@ -523,6 +523,10 @@ def test_an_addition_that_went_with_a_refused_opening_is_sent_again() -> None:
     assert _told("added_at_refusal.mjs") == 1
 
 
+def test_a_refused_connection_says_nothing_about_a_write_on_an_earlier_one() -> None:
+    assert _told("refused_after_loss.mjs") == ["unknown", "no"]
+
+
 def test_an_addition_whose_answer_was_lost_is_not_repeated() -> None:
     assert _told("added_once.mjs") == {
         "ended": "OUTCOME_UNKNOWN unknown",

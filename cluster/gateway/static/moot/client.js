@@ -520,6 +520,10 @@ export class Client {
     this.over.abort();
     this.hangUp();
     for (const timer of [this.timer, this.dialling, this.offline, this.renewal]) clearTimeout(timer);
+    // The error describes this connection, but a write may have executed on an earlier one.
+    for (const { sent } of this.session.busy) {
+      for (const { ambiguous, intent } of sent) if (ambiguous) this.answered({ ...intent, error: { ...error, applied: "unknown" } });
+    }
     for (const { reject, settle } of this.promises.values()) {
       settle();
       reject(this.error);

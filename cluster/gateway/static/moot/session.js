@@ -447,7 +447,7 @@ export class Session {
       if (pending.intent.read) {
         this.reads.push(pending);
       } else if (pending.intent.write) {
-        pending.ambiguous = true;
+        pending.ambiguous ||= !untaken;
         pending.document.interrupted(this.now);
       } else if (untaken) {
         pending.attempts = 0;
