@@ -15,7 +15,7 @@ from cluster.cli.space_check import check_code, say_doubts
 from cluster.client import Client
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, format_of, from_path
-from cluster.errors import Applied, ClusterError, CodeMissing, OutcomeUnknown, Unavailable, UnknownSpace
+from cluster.errors import Applied, ClusterError, CodeMissing, InvalidBundle, OutcomeUnknown, Unavailable, UnknownSpace
 from cluster.overview.rows import row_of
 from cluster.typescript.building import build, is_typescript
 
@@ -24,6 +24,8 @@ CALL_TIMEOUT_MS: Final = 30_000
 """A node responds within this time even if it is still compiling."""
 COMPILING_S_MAX: Final = 600
 """A node stops compiling after 120 seconds of CPU time, which can take longer on a busy machine."""
+LOST_MAX: Final = 20
+"""How many attempts may have an unknown outcome. A proxy that limits the size of requests fails every one."""
 
 
 def read_bundle(path: Path) -> Bundle:
@@ -142,14 +144,20 @@ async def deployed(client: Client, **fields: Any) -> Any:
     The call is also retried if the response is lost, because redeploying the newest code has no effect.
     """
     until = time.monotonic() + COMPILING_S_MAX
+    lost = 0
     while True:
         try:
             return await client.admin("DeploySpace", **fields)
-        except CodeMissing:
-            if time.monotonic() >= until:
+        except InvalidBundle:
+            raise  # no earlier attempt can have deployed it either
+        except ClusterError as error:
+            is_lost = isinstance(error, Unavailable | OutcomeUnknown) and error.applied is not Applied.NO
+            lost += is_lost
+            if lost:  # a refusal describes only the last attempt
+                error.applied = Applied.UNKNOWN
+            if time.monotonic() >= until or lost >= LOST_MAX or not (is_lost or isinstance(error, CodeMissing)):
                 raise
-        except (Unavailable, OutcomeUnknown) as error:
-            if error.applied is Applied.NO or time.monotonic() >= until or await _is_replaced(client, **fields):
+            if is_lost and await _is_replaced(client, **fields):
                 raise
 
 

@@ -13,7 +13,7 @@ from cluster.cli.space import SpaceName, checked_space
 from cluster.client import Client
 from cluster.command_errors import Exit, WrongUsage
 from cluster.durable_files import replacing
-from cluster.errors import ClusterError, RejectedError
+from cluster.errors import Applied, ClusterError, RejectedError
 from cluster.overview.words import counted
 from cluster.transfer.calls import Problem, Report
 from cluster.transfer.export_file import is_export, verify
@@ -126,7 +126,8 @@ def import_(
                 cluster.call(send, who)
         except ClusterError as error:
             failed = failure_of(error)
-            if not dry_run and (report.transferred or not isinstance(error, RejectedError)):
+            is_rejected = isinstance(error, RejectedError) and error.applied is Applied.NO
+            if not dry_run and (report.transferred or not is_rejected):
                 failed.state = f"stopped after at least {counted(report.transferred, 'document')}; repeat the command to resume"
             raise failed from None
     counts = {"imported": report.transferred, "existing": report.existing, "refused": report.problems}

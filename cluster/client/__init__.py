@@ -21,6 +21,8 @@
     channel.py         opens gRPC channels to gateways
     proxies.py         selects the proxy for an address
     redirects.py       switches gateways after a redirect, or when all configured ones have failed
+    heartbeat.py       detects a dead gateway on a quiet stream, even through a proxy
+    slow_start.py      paces a session after a proxy has cut its stream
     pulses.py          shares gateway liveness among the clients of an event loop
     second_gateway.py  probes other gateways while the current one is unresponsive
     codec.py           converts between session frames and protobuf messages

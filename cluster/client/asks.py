@@ -19,8 +19,9 @@ import msgspec
 
 from cluster.client.connection import Connection
 from cluster.client.credentials import Metadata
-from cluster.client.failures import error_of_rpc
-from cluster.errors import AskClosed, DocumentDeleted, RetryableError, Unavailable
+from cluster.client.failures import error_of_rpc, is_inconclusive
+from cluster.client.heartbeat import monitor
+from cluster.errors import AskClosed, DocumentDeleted, Unavailable
 from cluster.http2.client import Http2Channel
 from cluster.http2.client_call import StreamCall
 from cluster.http2.status import RpcError
@@ -168,7 +169,7 @@ class Asks:
             except RpcError as failed:
                 error = error_of_rpc(failed)
                 may_help = self._connection.refused(metadata, error)
-                if not isinstance(error, RetryableError):
+                if not is_inconclusive(error):
                     if renewed or not may_help:
                         raise error from None
                     renewed = True
@@ -182,25 +183,27 @@ class Asks:
         """Yield the asks of one stream. Asks that were finished on an earlier stream are not reported on this one."""
         self._finished, self._newer_token, self._postpones = [], "", False
         call = channel.stream(METHOD, wire.WorkRequest.SerializeToString, wire.WorkResponse.FromString, metadata)
-        teller: asyncio.Task[None] | None = None
+        tasks: list[asyncio.Task[None]] = []
         try:
             await call.write(self._opening)
             self._connection.renewal.further.add(self._renewed)
             self._connection.on_end.add(call.cancel)
-            teller = asyncio.ensure_future(self._tell(call))
+            tasks.append(asyncio.ensure_future(self._tell(call)))
             while True:
                 response = await call.read()
                 if response is None:
                     raise Unavailable("the stream ended")
                 self._postpones = self._postpones or response.postpones
+                if response.answers_probes:
+                    tasks.append(asyncio.ensure_future(monitor(call, lambda: call.write_nowait(wire.WorkRequest(probe=True)))))
                 for leased in response.asks:
                     yield Ask(leased, self._answer, self._refuse, self._finish)
         finally:
             self._connection.renewal.further.discard(self._renewed)
             self._connection.on_end.discard(call.cancel)
-            if teller is not None:
-                teller.cancel()
-                await asyncio.gather(teller, return_exceptions=True)
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
             call.cancel()
 
     async def _tell(self, call: StreamCall) -> None:

@@ -38,7 +38,7 @@ from cluster.client.connection import Connection
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Credentials, Metadata, Token, credentials_of
 from cluster.client.editor import TextEditor
-from cluster.client.failures import NO_REFUSALS, error_of, error_of_rpc
+from cluster.client.failures import NO_REFUSALS, error_of, error_of_rpc, is_inconclusive
 from cluster.client.local_text import Splice
 from cluster.client.own_loop import check_answer
 from cluster.client.uploads import opened, type_of, uploaded
@@ -502,7 +502,8 @@ class Client:
                 remaining_s = max(0.001, deadline - loop.time())
                 return await self._call_once(f"/{service}/{method}", request, response_type, metadata, remaining_s)
             except Unauthenticated as error:
-                if renewed or not self._connection.refused(metadata, error):
+                may_help = not renewed and self._connection.refused(metadata, error)
+                if not may_help or not (only_reads or error.applied is Applied.NO):
                     raise
                 renewed = True
             except (Unavailable, OutcomeUnknown) as error:
@@ -535,7 +536,11 @@ class Client:
                 )
             except HandlerRefused as refused:
                 raise error_of(failure_of(refused), self._refusals) from None
-            except (RetryableError, OutcomeUnknown) as error:
+            except ClusterError as error:
+                if not is_inconclusive(error):
+                    if in_doubt and not is_outcome(failure_of(error)):  # the error describes only the last attempt
+                        error.applied = Applied.UNKNOWN
+                    raise
                 if not in_doubt and error.applied is Applied.UNKNOWN:
                     in_doubt, protected_until = True, began + (KEPT_MS - ON_ITS_WAY_MS) / 1000
                     deadline = min(deadline, protected_until)
@@ -544,10 +549,6 @@ class Client:
                     error.applied = Applied.UNKNOWN if in_doubt else error.applied
                     raise
                 await asyncio.sleep(wait_s)
-            except ClusterError as error:
-                if in_doubt and not is_outcome(failure_of(error)):  # the error describes only the last attempt
-                    error.applied = Applied.UNKNOWN
-                raise
             else:
                 return Answer(Reply(0, response.position.epoch, response.position.index, Relayed(response.payload)))
 

@@ -15,24 +15,29 @@ import os
 import random
 import weakref
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from cluster.client import traces
 from cluster.client.additions import Additions
 from cluster.client.codec import decode_events, decode_limits, encode_frame
 from cluster.client.credentials import Credentials, Metadata
-from cluster.client.failures import NO_REFUSALS, error_of_rpc
+from cluster.client.failures import NO_REFUSALS, error_of_rpc, is_from_node
 from cluster.client.handshake import HandshakeFailed, why_failed
-from cluster.client.lines import Line, Lines, SessionCall
+from cluster.client.heartbeat import SESSION_PROBE, monitor
+from cluster.client.lines import Line, Lines, SessionCall, pacer_for, stream_of
 from cluster.client.openings import Openings, Turn
 from cluster.client.own_loop import OwnLoop
 from cluster.client.pulses import Pulse, Pulses
 from cluster.client.redirects import Redirects
 from cluster.client.renewal import Renewal
 from cluster.client.second_gateway import SecondGateway
+from cluster.client.slow_start import FIRST_ROUND_BYTES, SlowStart
 from cluster.client.watch import Arrivals, Watch
 from cluster.errors import Applied, ClusterError, LeaderOutOfReach, OutcomeUnknown, Unavailable
 from cluster.http2.client import Http2Channel
+from cluster.http2.client_call import StreamCall
 from cluster.http2.status import RpcError
 from cluster.ids import DocumentId
 from cluster.session.client import ClientSession
@@ -144,11 +149,17 @@ class Connection:
         """The failure that ended the session permanently."""
         self._opened_s = math.inf
         """When the stream was opened; infinite until a gateway accepts it."""
+        self._resumes = False
+        """Whether the last open stream led through a proxy, so that its gateway was asked to keep the session after a cut."""
+        self._was_cut = False
+        """Whether a proxy ended the last open stream."""
+        self._pacer: SlowStart | None = None
+        """The pacer of the last open stream, if that followed a cut."""
         self._newer_token = ""
         """A refreshed token that has yet to be sent on the stream."""
         self.renewal = Renewal(credentials, self._send_token)
         self.on_end: set[Callable[[], object]] = set()
-        """Callbacks that cancel this client's other streams to the same gateway when the session's stream ends."""
+        """Callbacks that cancel this client's other streams to the same gateway when the session leaves it."""
         self.additions: dict[tuple[str, str, str], Additions[Any]] = {}
         """The increment coalescer of each tally that has pending increments."""
         self.address = ""
@@ -459,7 +470,7 @@ class Connection:
         self._look_at_time()
 
     def _look_at_time(self) -> None:
-        heard_ms = -1.0 if self._line is None else 1000 * self._line.channel.heard_s
+        heard_ms = -1.0 if self._call is None else 1000 * stream_of(self._call).heard_s
         self._step(TimeReached(max(heard_ms, self._pulse.heard_ms)))
 
     # the stream
@@ -525,23 +536,47 @@ class Connection:
         return line.call(metadata)
 
     async def _converse(self, address: str) -> ClusterError:
-        """Open a stream and serve it until it ends. Returns the error that ended it."""
+        """Serve the session at one address for as long as possible. Returns the error that ended its last stream.
+
+        A stream that a proxy cuts is replaced on the same connection, without disturbing the other calls on it.
+        """
+        line: Line | None = None
         try:
-            metadata = await self._credentials.metadata()
-            line = self.lines.take(address)
-        except Unavailable as error:
+            while True:
+                metadata = await self._credentials.metadata()
+                line = line or self.lines.take(address)
+                error = await self._stream(line, metadata)
+                if not self._was_cut or self._opened_s == math.inf or line.failed or not self._is_needed():
+                    return error
+                if self._pacer is not None and not (self._pacer.has_progressed or self._is_stable):
+                    line.failed = True
+                    return error
+                logger.info("the session's stream to %s was cut: %s", address, error.message)
+                self._opened_s = math.inf
+                self._turn = await self._openings.turn()
+        except Unavailable as unavailable:
+            return unavailable
+        finally:
             self._turn.over()
-            return error
+            for end in list(self.on_end):
+                end()
+            if line is not None:
+                await self.lines.leave(line)
+
+    async def _stream(self, line: Line, metadata: Metadata) -> ClusterError:
+        """Open a stream and serve it until it ends. Returns the error that ended it."""
+        address = line.address
         open_timeout_ms: float = self._open_timeout_ms
         if self._is_starting:
             open_timeout_ms /= min(len(self._gateways), FIRST_TRIED_MAX)
         call: SessionCall | None = None
-        writer: asyncio.Task[None] | None = None
+        tasks: list[asyncio.Task[None]] = []
         try:
             hello = wire.SessionRequest()
             hello.open.session = self._session.session
             hello.open.client_name = CLIENT_NAME
             hello.open.takes_runs = True
+            hello.open.resumes = self._resumes
             if self._near is not None:
                 hello.open.near.space, hello.open.near.key = self._near
             async with asyncio.timeout(open_timeout_ms / 1000):
@@ -554,31 +589,27 @@ class Connection:
             if self._is_strange(address, first.opened.cluster_id):
                 self._gateways.forget(address)
                 return Unavailable(f"{address} belongs to another cluster")
-            self._gateways.learn(first.opened.gateways)
-            self._opened_s = self._loop.time()
-            self._pulse = self._pulses.of(address, first.opened.gateways)
-            self._line = line
-            line.opened(first.opened)
-            self._call = call
-            self.address = address
-            self._frames = []
-            if first.opened.time_ms:
-                self._began_ms = first.opened.time_ms - self._opened_s * 1000
-            self._step(Connected(decode_limits(first.opened), hello.open.session))
-            self._newer_token = ""
-            self.renewal.begin(first.opened)
-            self._on_open()
-            writer = asyncio.ensure_future(self._write(call, runs=first.opened.takes_runs))
+            self._resumes = self._was_cut or stream_of(call).is_proxied
+            if self._resumes and not hello.open.resumes:  # not by default, as it delays the disconnect of a client that exits
+                hello.open.resumes = True
+                await call.write(hello)
+            self._begin_stream(line, call, first.opened, hello.open.session)
+            tasks.append(asyncio.ensure_future(self._write(call, runs=first.opened.takes_runs)))
+            if isinstance(call, StreamCall):  # a shared stream monitors itself
+                tasks.append(asyncio.ensure_future(monitor(call, partial(call.write_nowait, SESSION_PROBE))))
             await self._second.let_go()
             return await self._read(call, address)
         except TimeoutError:
             line.failed = True
             return Unavailable(f"{address} did not respond within {open_timeout_ms:.0f} ms")
         except RpcError as failed:
-            if self._call is call:
+            if call is not None and self._call is call:
                 why = error_of_rpc(failed)
+                self._was_cut = stream_of(call).is_cut and not is_from_node(failed)
+                if self._was_cut:
+                    return why
             else:
-                why = await why_failed(failed, address, self._credentials)
+                why = await why_failed(failed, line.channel, address, self._credentials)
             if isinstance(why, HandshakeFailed) or (isinstance(why, Unavailable) and why.applied is Applied.UNKNOWN):
                 line.failed = True  # a transport failure; the rejection of one user would not affect the others
             self._credentials.refused(metadata, why)
@@ -589,13 +620,34 @@ class Connection:
         finally:
             self._turn.over()
             try:
-                if writer is not None:
-                    writer.cancel()
-                    await asyncio.gather(writer, return_exceptions=True)
-            finally:  # this task may be cancelled while it waits for the writer
+                for task in tasks:
+                    task.cancel()
+                await asyncio.gather(*tasks, return_exceptions=True)
+            finally:  # this task may be cancelled while it waits for the others
                 if call is not None:
                     self._end_stream(call)
-                await self.lines.leave(line)
+
+    def _begin_stream(self, line: Line, call: SessionCall, opened: wire.Opened, session: bytes) -> None:
+        """Start using a stream that the gateway has accepted for the session with this ID."""
+        self._gateways.learn(opened.gateways)
+        self._opened_s = self._loop.time()
+        self._pulse = self._pulses.of(line.address, opened.gateways)
+        self._line = line
+        line.opened(opened)
+        self._call = call
+        self.address = line.address
+        self._frames = []
+        if opened.time_ms:
+            self._began_ms = opened.time_ms - self._opened_s * 1000
+        limits = decode_limits(opened)
+        self._pacer = pacer_for(call) if self._was_cut else None
+        if self._was_cut:  # a gateway executes nothing from a frame that is cut short
+            limits = replace(limits, frame_bytes_max=min(limits.frame_bytes_max, FIRST_ROUND_BYTES))
+        self._was_cut = False
+        self._step(Connected(limits, session))
+        self._newer_token = ""
+        self.renewal.begin(opened)
+        self._on_open()
 
     def _end_stream(self, call: SessionCall) -> None:
         """Clean up a stream, whether or not the gateway accepted it."""
@@ -604,8 +656,6 @@ class Connection:
             self._line = self._call = None
             self.address = ""
             self._step(Disconnected())
-            for end in list(self.on_end):
-                end()
         call.cancel()
 
     def _is_strange(self, address: str, cluster: str) -> bool:
@@ -636,7 +686,10 @@ class Connection:
     async def _read(self, call: SessionCall, address: str) -> ClusterError:
         while (response := await call.read()) is not None:
             self._pulse.heard_ms = self._loop.time() * 1000
+            queued = self._session.queued
             self._step(Received(decode_events(response)))
+            if self._pacer is not None:
+                self._pacer.received(completes=self._session.queued < queued)
             if response.HasField("opened"):
                 self.renewal.begin(response.opened)
             if self._near is not None and response.leader_gateway and self._is_stable:
@@ -667,7 +720,10 @@ class Connection:
                     frames = self._frames
                     self._frames = []
                     for frame in frames:
-                        await call.write(encode_frame(frame, runs=runs))
+                        request = encode_frame(frame, runs=runs)
+                        if self._pacer is not None:
+                            await self._pacer.admit(self._session, frame, request.ByteSize())
+                        await call.write(request)
             finally:
                 self._writing = False
                 self._submit_collected()

@@ -31,7 +31,7 @@ import msgspec
 
 from cluster.client.context_file import Context, ContextInvalid, check_certificate, check_no_url
 from cluster.decoding import UNDECODABLE
-from cluster.errors import PASSING, TokenExpired, Unauthenticated, Unavailable
+from cluster.errors import PASSING, Applied, TokenExpired, Unauthenticated, Unavailable
 from cluster.text_files import plain_pem, text_of
 
 logger = logging.getLogger(__name__)
@@ -147,7 +147,9 @@ class Credentials:
 
     def is_final(self, error: Exception) -> bool:
         """Whether retrying is pointless, because the token is invalid and cannot be refreshed."""
-        return isinstance(error, Unauthenticated) and isinstance(self._token, str) and error.details.get("cause") not in PASSING
+        if not isinstance(error, Unauthenticated) or error.applied is Applied.UNKNOWN:  # the latter comes from a proxy
+            return False
+        return isinstance(self._token, str) and error.details.get("cause") not in PASSING
 
     async def _get(self, source: Callable[[], str | Awaitable[str]]) -> str:
         try:

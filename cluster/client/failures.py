@@ -19,7 +19,6 @@ from cluster.errors import (
     ClusterError,
     HandlerRefused,
     OutcomeUnknown,
-    Overloaded,
     RejectedError,
     Unauthenticated,
     Unavailable,
@@ -30,6 +29,8 @@ from cluster.session.operations import Failure
 
 NO_REFUSALS: Final[Mapping[str, type[Exception]]] = {}
 _DETAILS_METADATA: Final = "grpc-status-details-bin"
+_UNKNOWN_METHOD: Final = ("unknown gRPC method", "there is no such method", "Method not found!")
+"""How nodes of this and earlier releases reject an unknown method, for which they send no ErrorInfo."""
 
 
 class TypedRefusal(Exception):
@@ -68,22 +69,35 @@ def error_of(failure: Failure, refusals: Mapping[str, type[Exception]] = NO_REFU
 
 
 def error_of_rpc(error: RpcError) -> ClusterError:
-    """Return the exception for a failed RPC, based on its ErrorInfo if Moot responded, or else on its gRPC status code."""
+    """Return the exception for a failed RPC.
+
+    Only a node knows that a call had no effect. A proxy can make up any status, even after it has forwarded the call.
+    """
     failure = _failure_in(error)
     if failure is not None and failure.reason == HandlerRefused.reason:
         return refusal_of(failure.message, failure.retry_after_ms, failure.details)
     if failure is not None:
         return session_error_of(failure)
     code, text = error.code, error.details or error.code.name
-    if code is StatusCode.UNAUTHENTICATED:
-        return Unauthenticated(text)
-    if code is StatusCode.RESOURCE_EXHAUSTED:
-        return Overloaded(text)
-    if code in (StatusCode.UNAVAILABLE, StatusCode.CANCELLED, StatusCode.INTERNAL):
-        return Unavailable(text, applied=Applied.UNKNOWN)
-    if code is StatusCode.UNIMPLEMENTED:
+    if code is StatusCode.UNIMPLEMENTED and text in _UNKNOWN_METHOD:
         return RejectedError(f"the server does not implement this call: {text}")
-    return OutcomeUnknown("the deadline expired before a response arrived" if code is StatusCode.DEADLINE_EXCEEDED else text)
+    if code is StatusCode.DEADLINE_EXCEEDED:
+        return OutcomeUnknown("the deadline expired before a response arrived")
+    unknown = Unauthenticated(text) if code is StatusCode.UNAUTHENTICATED else Unavailable(text)
+    unknown.applied = Applied.UNKNOWN
+    return unknown
+
+
+def is_inconclusive(error: ClusterError) -> bool:
+    """Whether an idempotent call should be retried: the error is transient, or it is not a node's verdict."""
+    if isinstance(error, Unauthenticated):
+        return error.applied is Applied.UNKNOWN
+    return error.retryable or isinstance(error, OutcomeUnknown)
+
+
+def is_from_node(error: RpcError) -> bool:
+    """Whether a status carries a node's error, as opposed to one from a proxy or the transport."""
+    return _failure_in(error) is not None
 
 
 def _failure_in(error: RpcError) -> Failure | None:

@@ -15,6 +15,7 @@ from cluster.client.credentials import Credentials, tls_context
 from cluster.client.failures import error_of_rpc
 from cluster.client.proxies import proxy_for
 from cluster.errors import Applied, ClusterError, RejectedError, Unavailable
+from cluster.http2.client import Http2Channel
 from cluster.http2.dialling import UNIX, split_address
 from cluster.http2.status import RpcError
 
@@ -34,10 +35,10 @@ class HandshakeFailed(RejectedError):
     """
 
 
-async def why_failed(failed: RpcError, address: str, credentials: Credentials) -> ClusterError:
+async def why_failed(failed: RpcError, channel: Http2Channel, address: str, credentials: Credentials) -> ClusterError:
     """Return the error for a failed call, diagnosing TLS problems if the gateway never responded."""
     error = error_of_rpc(failed)
-    if isinstance(error, Unavailable) and error.applied is Applied.UNKNOWN:  # the gateway did not respond
+    if isinstance(error, Unavailable) and error.applied is Applied.UNKNOWN and not channel.was_established:
         return await _trouble_with(address, credentials, failed.__cause__) or error
     return error
 

@@ -15,6 +15,7 @@ from typing import Final
 
 from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials, Metadata
+from cluster.client.slow_start import SlowStart
 from cluster.client.user_calls import SharedStream, UserCall
 from cluster.http2.client import Http2Channel
 from cluster.http2.client_call import StreamCall
@@ -25,6 +26,16 @@ STREAMS_MAX: Final = 960
 """Gateways allow 1,024 streams per connection, and as many users per stream. The remainder is reserved for unary calls."""
 SessionCall = StreamCall | UserCall
 """The transport of a session: a dedicated stream, or a share of a multiplexed one."""
+
+
+def stream_of(call: SessionCall) -> StreamCall:
+    """Return the gRPC call that carries a session."""
+    return call.shared.call if isinstance(call, UserCall) else call
+
+
+def pacer_for(call: SessionCall) -> SlowStart:
+    """Return the pacer for a session that has just opened."""
+    return call.shared.pacer if isinstance(call, UserCall) else SlowStart()
 
 
 class Line:

@@ -12,6 +12,8 @@ from typing import Any, Final
 
 from cluster.client.codec import decode_error
 from cluster.client.credentials import Metadata
+from cluster.client.heartbeat import SESSION_PROBE, monitor
+from cluster.client.slow_start import SlowStart
 from cluster.errors import Applied, Unavailable
 from cluster.http2.client import Http2Channel
 from cluster.session.failures import error_of
@@ -32,8 +34,9 @@ class SharedStream:
 
     def __init__(self, channel: Http2Channel, refused: Callable[[], None]) -> None:
         self._refused = refused
-        self._call = channel.stream(SESSIONS_METHOD, bytes, wire.SessionsResponse.FromString)
+        self.call = channel.stream(SESSIONS_METHOD, bytes, wire.SessionsResponse.FromString)
         self._users: dict[int, UserCall] = {}
+        self.pacer = SlowStart()
         self._last = 0
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
@@ -61,7 +64,7 @@ class SharedStream:
         self.is_over = True
         for task in self._tasks:
             task.cancel()
-        self._call.cancel()
+        self.call.cancel()
 
     def send(self, part: wire.UserRequest) -> None:
         """Queue a request for the next frame."""
@@ -70,6 +73,9 @@ class SharedStream:
         self._waiting.append(data)
         self._waiting_bytes += len(data)
         self._wanted.set()
+
+    def _probe(self) -> None:
+        self.send(wire.UserRequest(user=next(iter(self._users)), request=SESSION_PROBE))
 
     async def room(self) -> None:
         """Block while the send queue is over its limit."""
@@ -88,7 +94,7 @@ class SharedStream:
                     parts.append(self._waiting.popleft())
                     size += len(parts[-1])
                 try:
-                    await self._call.write(b"".join(parts))
+                    await self.call.write(b"".join(parts))
                 except Exception:
                     return  # the reader reports the error
                 self._waiting_bytes -= size
@@ -99,7 +105,9 @@ class SharedStream:
         heard = False
         end: object
         try:
-            while (response := await self._call.read()) is not None:
+            while (response := await self.call.read()) is not None:
+                if not heard:
+                    self._tasks.append(asyncio.ensure_future(monitor(self.call, self._probe)))
                 heard = True
                 for part in response.users:
                     user = self._users.get(part.user)
@@ -138,6 +146,11 @@ class UserCall:
         """The user's credentials, cleared once they are sent with the first request."""
         self._came: deque[Any] = deque()
         self._waiter: asyncio.Future[None] | None = None
+
+    @property
+    def shared(self) -> SharedStream:
+        """The multiplexed stream."""
+        return self._stream
 
     async def write(self, request: wire.SessionRequest) -> None:
         """Queue a request, blocking while the send queue is full."""

@@ -25,7 +25,8 @@ from typing import Any, Final
 from cluster.client import traces
 from cluster.client.asks import Ask as LeasedAsk
 from cluster.client.client import Client
-from cluster.errors import Applied, AskClosed, ClusterError, OutcomeUnknown, RetryableError
+from cluster.client.failures import is_inconclusive
+from cluster.errors import Applied, AskClosed, ClusterError, OutcomeUnknown
 from cluster.session.forgotten_keys import KEPT_MS
 from cluster.workers.attempts import Question, attempt
 from cluster.workers.delivery import CLOSED, Verdict, verdict_of
@@ -206,7 +207,7 @@ class _TaskBackend:
                     return error
                 # A rejection such as an expired token does not resolve an earlier attempt whose outcome is unknown.
                 in_doubt = protected_until_ms < math.inf and verdict_of(error) is Verdict.UNDECIDED
-                if not (in_doubt or isinstance(error, RetryableError | OutcomeUnknown)):
+                if not (in_doubt or is_inconclusive(error)):
                     return error
                 if error.applied is Applied.UNKNOWN:
                     protected_until_ms = min(protected_until_ms, began_ms + KEPT_MS)

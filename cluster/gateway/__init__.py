@@ -16,6 +16,7 @@ with `events.py` and writes it.
 | `unary.py` | runs single operations, and retries them within the caller's deadline |
 | `session.py`, `session_grpc.py` | sessions, which multiplex operations and watches on one stream; their gRPC transport |
 | `shared_stream.py` | multiplexes the sessions of many users on one gRPC stream |
+| `resumption.py` | keeps a gRPC session open while its client replaces a lost stream |
 | `anonymous_throttle.py` | backpressure for anonymous sessions |
 | `grpc_stream.py` | the base class of gRPC session streams; detects clients that stop reading |
 | `websocket_sessions.py` | browser sessions over WebSockets, which survive a reconnect |

@@ -11,6 +11,7 @@ from cluster.gateway.calls import Identity
 from cluster.gateway.fairness import FairBackend
 from cluster.gateway.limits import Limits
 from cluster.gateway.redaction import discreet
+from cluster.gateway.resumption import ResumableSessions
 from cluster.gateway.session import Clock, Dependencies
 from cluster.gateway.unary import UnaryCalls
 from cluster.http2.unfinished import Unfinished
@@ -36,6 +37,7 @@ class Entrance:
         """The backend as clients see it: wrapped by `fairness`, and in a secure cluster also by `redaction`."""
         self.unary = UnaryCalls(self.backend, self.limits, randomness or random.Random())
         self.unfinished = Unfinished()
+        self.resumable = ResumableSessions(self.limits.grace_ms)
 
 
 def _unix_time_ms() -> int:

@@ -206,5 +206,6 @@ class Gateway:
         self._documents.leave(STOPPING)
         self._http.stop(STOPPING)
         await self._server.stop(grace_ms / 1000)
+        self._entrance.resumable.close()
         self._entrance.unary.close()
         self._is_serving = False

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from functools import partial
 
@@ -13,6 +12,7 @@ from cluster.gateway.entrance import Entrance
 from cluster.gateway.events import encode_events
 from cluster.gateway.grpc_stream import GrpcStream, nobody_reads
 from cluster.gateway.identity import Caller
+from cluster.gateway.resumption import superseded
 from cluster.gateway.session import MOVING_S, Session, goaway
 from cluster.gateway.stream_token import StreamToken
 from cluster.http2.call import Call
@@ -28,6 +28,11 @@ class GrpcSession(GrpcStream):
     def __init__(self, entrance: Entrance, caller: Caller, call: Call, proof: StreamToken | None) -> None:
         super().__init__(entrance.limits, call)
         self._proof = proof
+        self._caller = caller
+        self._resumable = entrance.resumable
+        self._is_detached = False
+        """Whether another stream has taken the session over."""
+        self._tasks: list[asyncio.Task[None]] = []
         self._dependencies = entrance.dependencies
         self._session = Session(entrance.backend, entrance.limits, caller, entrance.clock_ms)
         self._backlog = call.backlog if isinstance(call, LinedCall) else None
@@ -45,12 +50,28 @@ class GrpcSession(GrpcStream):
 
     async def run(self) -> None:
         """Serve the stream until the client is done. Raises ClusterError to end it with that error's status."""
-        with contextlib.closing(self._session):
+        is_lost = False
+        try:
             first = await self._first_frame()
             if first.open.HasField("near"):
                 self._follow(first.open.near)
+            if self._throttle is None:
+                self._session = self._resumable.resume(self._caller, first.open) or self._session
             await self._greet(self._session.open(first, self._dependencies(), self._arrived.set, self._end, self._proof))
             await self._serve(first)
+        except asyncio.CancelledError:
+            is_lost = True
+            raise
+        finally:
+            self._tasks = []  # avoids a reference cycle through their exceptions
+            if not self._is_detached:
+                self._resumable.release(self._session, is_lost=is_lost)
+
+    def _detach(self) -> None:
+        self._is_detached = True
+        for task in self._tasks:
+            task.cancel()
+        self._end(superseded())
 
     def _follow(self, document: wire.Document) -> None:
         """Tell the client from now on where a document's leader is. Raises InvalidName."""
@@ -67,7 +88,7 @@ class GrpcSession(GrpcStream):
             raise nobody_reads() from None
 
     async def _serve(self, first: wire.SessionRequest) -> None:
-        tasks = [asyncio.ensure_future(self._read(first)), asyncio.ensure_future(self._write())]
+        tasks = self._tasks = [asyncio.ensure_future(self._read(first)), asyncio.ensure_future(self._write())]
         if self._backlog is not None:
             self._backlog.wakes.add(self._drained.set)
         try:
@@ -119,6 +140,8 @@ class GrpcSession(GrpcStream):
                 self._arrived.set()
             if self._throttle is None:
                 self._session.take(frame)
+                if frame.open.resumes:
+                    self._resumable.keep(self._caller, frame.open, self._session, self._detach)
             else:
                 await self._ration(self._throttle, frame)
             frame = await self._call.read()

@@ -29,7 +29,8 @@ from cluster.gateway.entrance import Entrance
 from cluster.gateway.events import encode_events
 from cluster.gateway.grpc_errors import fill_error, internal_failure
 from cluster.gateway.grpc_stream import GrpcStream
-from cluster.gateway.identity import PRINCIPAL_METADATA, host_of
+from cluster.gateway.identity import PRINCIPAL_METADATA, Caller, host_of
+from cluster.gateway.resumption import superseded
 from cluster.gateway.session import MOVING_S, OVERLOADED_RETRY_MS, Session, goaway
 from cluster.gateway.stream_token import StreamToken, proven
 from cluster.gateway.token_identity import TOKEN_METADATA
@@ -57,6 +58,7 @@ class SharedUser:
     """
 
     __slots__ = (
+        "_caller",
         "_greeting",
         "_held",
         "_held_bytes",
@@ -80,6 +82,7 @@ class SharedUser:
         self.peer = stream.peer
         self.since_s = now_s
         """When the user connected or was last asked to move."""
+        self._caller: Caller
         self._session: Session | None = None
         self._proof: StreamToken | None = None
         self._held: deque[bytes] = deque()
@@ -107,9 +110,20 @@ class SharedUser:
         if not has_account(at.identity, caller):
             raise PermissionDenied("anonymous users cannot share a stream: call `Session` instead")
         stream.prove()
-        session = self._session = Session(at.backend, stream.limits_of_users, caller, at.clock_ms)
+        self._caller = caller
+        earlier = at.resumable.resume(caller, part.request.open)
+        session = self._session = earlier or Session(at.backend, stream.limits_of_users, caller, at.clock_ms)
         self._greet(session.open(part.request, at.dependencies(), self._arrived, self.end, self._proof))
-        session.take(part.request)
+        self._submit(session, part.request)
+
+    def _submit(self, session: Session, request: wire.SessionRequest) -> None:
+        session.take(request)
+        if request.open.resumes:
+            self._stream.entrance.resumable.keep(self._caller, request.open, session, self._detach)
+
+    def _detach(self) -> None:
+        self._session = None
+        self.end(superseded())
 
     def _greet(self, opened: wire.SessionResponse) -> None:
         self._greeting = opened
@@ -137,7 +151,7 @@ class SharedUser:
         if request.token and self._proof is not None:
             self._proof.renew(request.token)
             self._greet(session.opened(self._stream.entrance.dependencies(), self._proof))
-        session.take(request)
+        self._submit(session, request)
 
     def fill(self, frame: wire.SessionsResponse, taken: int) -> int:
         """Add as many queued events as fit to a frame that already has `taken` bytes, and return its new size."""
@@ -219,12 +233,12 @@ class SharedUser:
             self.failure = failure
             self._arrived()
 
-    def close(self) -> None:
-        """End all of the user's operations and watches."""
+    def close(self, *, is_lost: bool) -> None:
+        """End all of the user's operations and watches, unless the stream was lost and the user can resume."""
         if self._proof is not None:
             self._proof.close()
         if self._session is not None:
-            self._session.close()
+            self._stream.entrance.resumable.release(self._session, is_lost=is_lost and self.failure is None)
             self._session = None
 
 
@@ -255,13 +269,15 @@ class SharedStream(GrpcStream):
     async def run(self) -> None:
         """Serve the stream until the client is done. Raises ClusterError to end it with that error's status."""
         tasks = [asyncio.ensure_future(self._read()), asyncio.ensure_future(self._write())]
+        is_lost = True  # the transport cancels this task when it loses the stream
         try:
             await asyncio.wait([*tasks, self._ended], return_when=asyncio.FIRST_COMPLETED)
+            is_lost = False
         finally:
             for task in tasks:
                 task.cancel()
             for user in list(self._users.values()):
-                self._forget(user)
+                self._forget(user, is_lost=is_lost)
             self._empty.cancel()
         self._raise_error_of(tasks)
 
@@ -338,11 +354,11 @@ class SharedStream(GrpcStream):
         except Exception as error:
             user.fail(internal_failure(error, "Sessions"))
 
-    def _forget(self, user: SharedUser) -> None:
+    def _forget(self, user: SharedUser, *, is_lost: bool = False) -> None:
         """Close and remove a user's session."""
         if self._users.pop(user.number, None) is None:
             return
-        user.close()
+        user.close(is_lost=is_lost)
         self.count(user)
         self._everybody.discard(user)
         if not self._users:

@@ -96,6 +96,7 @@ class Worker:
         """The ID and shard of the lease request in flight."""
         self._outgoing: list[wire.LeasedAsk] = []
         self._arrived = asyncio.Event()
+        self._is_probed = False
         self._done = False
         self._closing = False
         """Whether the worker has disconnected, and only the asks of the lease request in flight remain to be released."""
@@ -106,7 +107,7 @@ class Worker:
         if first is None or not first.HasField("open"):
             raise InvalidRequest("the first frame of a worker must carry `open`")
         self._open(first.open)
-        await self._call.write(wire.WorkResponse(postpones=True))
+        await self._call.write(wire.WorkResponse(postpones=True, answers_probes=True))
         self._stream = self._backend.open(self._deliver, self._caller.principal)
         tasks = [asyncio.ensure_future(self._read()), asyncio.ensure_future(self._write())]
         try:
@@ -144,6 +145,9 @@ class Worker:
                 raise InvalidRequest(f"`open` is allowed only once, and a frame may finish at most {FINISHED_MAX} asks")
             if frame.token and self._proof is not None:
                 self._proof.renew(frame.token)
+            if frame.probe:
+                self._is_probed = True
+                self._arrived.set()
             for finished in frame.finished:
                 check_key(finished.document.key)
                 ask = (finished.document.key, finished.ask)
@@ -160,7 +164,8 @@ class Worker:
         while not self._done:
             await self._arrived.wait()
             self._arrived.clear()
-            while self._outgoing:
+            while self._outgoing or self._is_probed:
+                self._is_probed = False
                 await self._call.write(wire.WorkResponse(asks=self._take_asks()))
         raise Unavailable("this gateway is shutting down")
 

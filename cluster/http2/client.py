@@ -49,13 +49,14 @@ class Http2Channel:
         self._links: set[ClientLink] = set()
         """All open connections, including those that are draining."""
         self._opening: asyncio.Task[ClientLink | OSError] | None = None
+        self._was_established = False
         self._closed = False
         self._heads: dict[tuple[str, Metadata], bytes] = {}
 
     @property
-    def heard_s(self) -> float:
-        """When the server last sent data, by the event loop's clock. Negative if there is no connection."""
-        return -1.0 if self._link is None else self._link.connection.heard_ms / 1000
+    def was_established(self) -> bool:
+        """Whether the server spoke HTTP/2 on the latest connection, which rules out a TLS problem."""
+        return self._was_established if self._link is None else self._link.connection.is_established
 
     def stream(
         self, method: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any], metadata: Metadata = ()
@@ -146,6 +147,7 @@ class Http2Channel:
         """Open a connection, and return it or the error."""
         loop = asyncio.get_running_loop()
         link = ClientLink(self._address, self._limits, self._message_bytes_max, loop, self._forget)
+        self._was_established = False
         try:
             async with asyncio.timeout(CONNECT_S):
                 await self._dial(lambda: link)
@@ -163,7 +165,7 @@ class Http2Channel:
 
     def _forget(self, link: ClientLink) -> None:
         if self._link is link:
-            self._link = None
+            self._link, self._was_established = None, link.connection.is_established
         if link.connection.over:
             self._links.discard(link)
 

@@ -24,6 +24,10 @@ if TYPE_CHECKING:
 CANCELLED: Final = Outcome(StatusCode.CANCELLED, "the call was cancelled")
 CLOSED: Final = Outcome(StatusCode.CANCELLED, "the connection was closed before the response arrived")
 OUT_OF_TIME: Final = Outcome(StatusCode.DEADLINE_EXCEEDED, "timed out waiting for the response")
+NUDGE_S: Final = 0.2
+"""How long a write waits for a proxy before it nudges it. nginx may hold back a RST_STREAM until it receives another frame."""
+_PROXY_HEADERS: Final = frozenset((b"date", b"server", b"via"))
+"""Response headers that reverse proxies add, and that `cluster.http2.server` never sends in a gRPC response."""
 
 
 class NotTaken(Outcome):
@@ -101,6 +105,7 @@ class Call:
                 return
             if not self._messages:
                 assert self._stream is not None
+                self._link.busy_s = self._link.connection.heard_ms / 1000
                 self._link.let_come(self._stream, self._reader)
                 return
         self._wake()
@@ -120,10 +125,12 @@ class Call:
 class StreamCall(Call):
     """The client side of a bidirectional streaming call, which starts on the first `write` or `read`.
 
+    unanswered_bytes: how much has been written since the server last sent data.
+
     Invariant: at most one task reads.
     """
 
-    __slots__ = ("_channel", "_decode", "_encode", "_head")
+    __slots__ = ("_channel", "_decode", "_encode", "_head", "_heard_s", "_is_cancelled", "unanswered_bytes")
 
     def __init__(
         self, channel: Http2Channel, head: Callable[[], bytes], encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]
@@ -133,19 +140,61 @@ class StreamCall(Call):
         self._head = head
         self._encode = encode
         self._decode = decode
+        self._heard_s = -1.0
+        self._is_cancelled = False
+        self.unanswered_bytes = 0
+
+    @property
+    def heard_s(self) -> float:
+        """When a started call last received data or was kept from it, by the event loop's clock. Pings do not count."""
+        if self._messages:  # until they are read, flow control may block the server
+            return self._link.loop.time()
+        return max(self._heard_s, self._link.busy_s)
+
+    @property
+    def is_proxied(self) -> bool:
+        """Whether the response headers reveal a reverse proxy."""
+        return self._stream is not None and any(name in _PROXY_HEADERS for name, _ in self._stream.head.headers)
+
+    @property
+    def is_cut(self) -> bool:
+        """Whether the peer ended a started call in a way that does not imply that the server is gone."""
+        return self.outcome is not None and not self._is_cancelled and (self.is_proxied or not self._link.connection.over)
+
+    def cancel(self, outcome: Outcome = CANCELLED) -> None:
+        """See `Call.cancel`."""
+        self._is_cancelled |= self.outcome is None
+        super().cancel(outcome)
+
+    def take(self, data: bytes) -> None:
+        """See `Call.take`."""
+        self._heard_s, self.unanswered_bytes = self._link.connection.heard_ms / 1000, 0
+        super().take(data)
+
+    def write_nowait(self, message: Any) -> None:
+        """Queue a message on a call that has started and not ended."""
+        assert self._stream is not None
+        data = framed(self._encode(message))
+        self.unanswered_bytes += len(data)
+        self._link.connection.send_data(self._stream, data)
+        self._link.wants_to_write()
 
     async def write(self, message: Any) -> None:
         """Send a message, and wait until flow control and the socket have accepted it. Raises RpcError."""
         stream = self._stream or await self._begun()
         if self.outcome is not None:
             raise self._error()
-        self._link.connection.send_data(stream, framed(self._encode(message)))
-        self._link.wants_to_write()
+        self.write_nowait(message)
         while stream.unsent_bytes:
             if self._room is None:
                 self._room = asyncio.Event()
             self._room.clear()
-            await self._room.wait()
+            try:
+                async with asyncio.timeout(NUDGE_S if self.is_proxied else None):
+                    await self._room.wait()
+            except TimeoutError:
+                self._link.connection.nudge()
+                self._link.wants_to_write()
             if self.outcome is not None:
                 raise self._error()
 

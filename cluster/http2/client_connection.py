@@ -51,6 +51,11 @@ class ClientConnection(Endpoint[ResponseHead]):
         """Whether `request` may be called."""
         return not (self.leaving or self.over)
 
+    @property
+    def is_established(self) -> bool:
+        """Whether the server's first SETTINGS frame has arrived."""
+        return self._settled
+
     # -- output ------------------------------------------------------------------------------------------------------
 
     def request(self, block: bytes, data: bytes | None = None) -> Stream[ResponseHead]:
@@ -94,6 +99,10 @@ class ClientConnection(Endpoint[ResponseHead]):
             stream.last = b""
             if stream.id and not stream.unsent:
                 self._send_last(stream)
+
+    def nudge(self) -> None:
+        """Send a frame that has no effect, except that the peer attends to the connection."""
+        self._output.append(frames.frame(frames.SETTINGS, 0, 0))
 
     def lost(self) -> list[Stream[ResponseHead]]:
         """Handle the loss of the socket, and return the open streams and the queued requests."""

@@ -15,7 +15,7 @@ from cluster.http2.frames import ErrorCode
 from cluster.http2.headers import ResponseHead
 from cluster.http2.limits import Http2Limits
 from cluster.http2.link import Link
-from cluster.http2.messages import Outcome, outcome_of
+from cluster.http2.messages import Outcome, is_grpc, outcome_of, without_status
 from cluster.http2.status import StatusCode
 
 DEADLINES_S: Final = 0.01
@@ -54,6 +54,10 @@ class ClientLink(Link):
         """Resolved when the socket has closed."""
         self.why = ""
         """Why the connection ended."""
+        self.busy_s = -1.0
+        """When a part of a large message last arrived. The messages of other streams may be queued behind it."""
+        self._grpc_head: ResponseHead | None = None
+        """The last response headers that were found to be gRPC. Most responses share one object."""
         self._address = address
         self._left = left
         self._timed: set[Call] = set()
@@ -114,6 +118,12 @@ class ClientLink(Link):
             if call is None:
                 continue
             if type(event) is DataReceived:
+                if stream.head is not self._grpc_head:
+                    if not is_grpc(stream.head):
+                        end_call(stream, without_status(stream.head))
+                        self.reset(stream)
+                        continue
+                    self._grpc_head = stream.head
                 call.take(event.data)
                 if event.ended:
                     end_call(stream, Outcome(StatusCode.INTERNAL, "the call ended without a status"))

@@ -125,7 +125,7 @@ def outcome_of(response: ResponseHead, trailers: ResponseHead) -> Outcome:
     if trailers.context is None:
         found = dict(trailers.headers)
         if b"grpc-status" not in found:
-            return _without_status(response)
+            return without_status(response)
         trailers.context = _told(found, trailers.headers)
     outcome: Outcome = trailers.context
     return outcome
@@ -142,11 +142,17 @@ def _told(found: dict[bytes, bytes], headers: Iterable[Header]) -> Outcome:
     return Outcome(code, unquote(found.get(b"grpc-message", b"").decode("latin-1"), errors="replace"), metadata)
 
 
-def _without_status(response: ResponseHead) -> Outcome:
+def is_grpc(response: ResponseHead) -> bool:
+    """Whether a response's body consists of gRPC messages, unlike the error page of a proxy."""
+    return response.status == 200 and dict(response.headers).get(b"content-type", CONTENT_TYPE).startswith(CONTENT_TYPE)
+
+
+def without_status(response: ResponseHead) -> Outcome:
     """Derive a status from a response without `grpc-status`. See "HTTP to gRPC status code mapping" in the gRPC docs."""
     if response.status != 200:
         code = _CODE_BY_HTTP_STATUS.get(response.status, StatusCode.UNKNOWN)
-        return Outcome(code, f"the response is plain HTTP, not gRPC: status {response.status}")
+        cause = ", so a proxy limits the size of requests" if response.status == 413 else ""
+        return Outcome(code, f"the response is plain HTTP, not gRPC: status {response.status}{cause}")
     kind = dict(response.headers).get(b"content-type", b"")
     if not kind.startswith(CONTENT_TYPE):
         return Outcome(StatusCode.UNKNOWN, f"the response is plain HTTP, not gRPC: {kind[:100].decode('latin-1')!r}")

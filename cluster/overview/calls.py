@@ -79,7 +79,7 @@ class Way:
         try:
             return await channel.call(path, request.SerializeToString(), decode, metadata, timeout_s)
         except RpcError as failed:
-            error = await why_failed(failed, place.address, credentials)
+            error = await why_failed(failed, channel, place.address, credentials)
         finally:
             if kept is None:
                 await channel.close()

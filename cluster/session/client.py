@@ -147,6 +147,10 @@ class ClientSession:
             times.append(self.liveness.due_ms(self._oldest()))
         return min(times, default=None)
 
+    def awaits(self, wire_id: int) -> bool:
+        """Whether the read or write with this ID is in flight."""
+        return wire_id in self._in_flight
+
     def renew_session(self) -> None:
         """Replace the session ID after a gateway rejected its timestamp. No gateway may have accepted the ID yet."""
         assert not self._connected

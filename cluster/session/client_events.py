@@ -183,8 +183,8 @@ class Received(Struct, gc=False):
 class TimeReached(Struct, gc=False):
     """An input event: the timer set for `ClientSession.wake_at_ms` has fired.
 
-    heard_ms: when the connection last received any data, including data for other sessions that share it. Negative if the
-        transport does not track this.
+    heard_ms: when the gateway last sent any data, including data for other sessions. Transport pings do not count, because a
+        proxy answers them. Negative if the transport does not track this.
     """
 
     heard_ms: float = -1.0

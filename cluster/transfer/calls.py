@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from cluster.errors import ClusterError, OutcomeUnknown, RetryableError
+from cluster.errors import Applied, ClusterError, OutcomeUnknown, RetryableError
 
 PATIENCE_S: Final = 60.0
 """How long a step is retried. It covers several elections."""
@@ -70,9 +70,14 @@ class Backoff:
 
 async def insist(admin: Admin, method: str, **fields: Any) -> Any:
     """Make an idempotent call, and retry it after transient errors."""
-    backoff = Backoff()
+    backoff, in_doubt = Backoff(), False
     while True:
         try:
             return await admin(method, **fields)
-        except (RetryableError, OutcomeUnknown) as error:
+        except ClusterError as error:
+            if in_doubt:  # a refusal describes only the last attempt
+                error.applied = Applied.UNKNOWN
+            if not isinstance(error, RetryableError | OutcomeUnknown):
+                raise
+            in_doubt = error.applied is Applied.UNKNOWN
             await backoff.wait(error)

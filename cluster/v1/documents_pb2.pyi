@@ -1116,8 +1116,11 @@ class WorkRequest(_message.Message):
     OPEN_FIELD_NUMBER: _builtins.int
     FINISHED_FIELD_NUMBER: _builtins.int
     TOKEN_FIELD_NUMBER: _builtins.int
+    PROBE_FIELD_NUMBER: _builtins.int
     token: _builtins.str
     """A renewed token for the same principal, as in `SessionRequest.token`."""
+    probe: _builtins.bool
+    """Requests a frame in response, which may be empty. Unlike an HTTP/2 ping, a proxy cannot answer it."""
     @_builtins.property
     def open(self) -> Global___WorkOpen:
         """The parameters of the stream. Set only in the first frame."""
@@ -1134,10 +1137,11 @@ class WorkRequest(_message.Message):
         open: Global___WorkOpen | None = ...,
         finished: _abc.Iterable[Global___AskReference] | None = ...,
         token: _builtins.str = ...,
+        probe: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["open", b"open"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["finished", b"finished", "open", b"open", "token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["finished", b"finished", "open", b"open", "probe", b"probe", "token", b"token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1225,8 +1229,11 @@ class WorkResponse(_message.Message):
 
     ASKS_FIELD_NUMBER: _builtins.int
     POSTPONES_FIELD_NUMBER: _builtins.int
+    ANSWERS_PROBES_FIELD_NUMBER: _builtins.int
     postpones: _builtins.bool
     """In the first frame, whether the gateway supports `AskReference.after_ms`."""
+    answers_probes: _builtins.bool
+    """In the first frame, whether the gateway supports `WorkRequest.probe`."""
     @_builtins.property
     def asks(self) -> _containers.RepeatedCompositeFieldContainer[Global___LeasedAsk]:
         """The asks that are newly leased to the worker."""
@@ -1236,10 +1243,11 @@ class WorkResponse(_message.Message):
         *,
         asks: _abc.Iterable[Global___LeasedAsk] | None = ...,
         postpones: _builtins.bool = ...,
+        answers_probes: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["asks", b"asks", "postpones", b"postpones"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answers_probes", b"answers_probes", "asks", b"asks", "postpones", b"postpones"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1573,10 +1581,11 @@ class Open(_message.Message):
     takes_runs: _builtins.bool
     """Whether the client supports `ReplyRun`."""
     resumes: _builtins.bool
-    """Whether the client resumes after a lost connection. This field applies only to WebSocket connections, and is ignored over
-    gRPC. A resuming client reopens the session and each of its watches under their previous IDs, and never reuses an operation
-    ID. In return, the gateway keeps the client's watches open for 5 seconds after a lost connection, so the watched documents
-    see no disconnect. Resuming fails with PERMISSION_DENIED if the session belongs to another principal.
+    """Whether the client resumes after a lost connection or stream. A resuming client reopens the session and each of its watches
+    under their previous IDs, and never reuses an operation ID. In return, the gateway keeps the client's watches open for 5
+    seconds after the loss, so the watched documents see no disconnect. Over a WebSocket, resuming fails with PERMISSION_DENIED
+    if the session belongs to another principal. Over gRPC, a later frame may also set this field, and it is ignored for
+    anonymous users.
     """
     @_builtins.property
     def near(self) -> Global___Document:
