@@ -12,7 +12,7 @@ from cluster.cli.node_subject import Subject, WholeHost
 from cluster.cli.output import changing, if_json, out, print_json, say, table, wants_json
 from cluster.cli.reach import CHANGE_TIMEOUT_S, Cluster, run
 from cluster.command_errors import Exit, Refused, Unreachable
-from cluster.errors import ClusterError, OutcomeUnknown, RetryableError
+from cluster.errors import Applied, ClusterError, OutcomeUnknown, RetryableError
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import first_answers, gateways
@@ -42,6 +42,7 @@ async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool
     """
     deadline = time.monotonic() + ASK_TIMEOUT_S
     last: ClusterError | None = None
+    lost: ClusterError | None = None
     while time.monotonic() < deadline:
         for address in addresses:
             try:
@@ -51,7 +52,15 @@ async def ask_until_answered(addresses: list[Place], method: str, *, looks: bool
                 if isinstance(error, OutcomeUnknown) and not looks:
                     raise
                 last = error
+                if error.applied is Applied.UNKNOWN and not looks:
+                    lost = error
+            except ClusterError as error:
+                if lost is not None:  # a refusal describes only the last attempt
+                    error.applied = Applied.UNKNOWN
+                raise
         await asyncio.sleep(LOOK_EVERY_S)
+    if lost is not None:
+        raise lost
     assert last is not None, "at least one node was asked"
     raise Unreachable(
         f"no response within {ASK_TIMEOUT_S:.0f} s: {last.message}",

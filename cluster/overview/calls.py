@@ -16,7 +16,7 @@ from cluster.client import HandshakeFailed
 from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials
 from cluster.client.handshake import why_failed
-from cluster.errors import ClusterError, MemberRequired, PermissionDenied, Unauthenticated
+from cluster.errors import Applied, ClusterError, MemberRequired, PermissionDenied, Unauthenticated
 from cluster.http2.client import Http2Channel
 from cluster.http2.status import RpcError
 from cluster.v1 import admin_pb2, documents_pb2
@@ -80,6 +80,8 @@ class Way:
             return await channel.call(path, request.SerializeToString(), decode, metadata, timeout_s)
         except RpcError as failed:
             error = await why_failed(failed, channel, place.address, credentials)
+            if isinstance(failed.__cause__, ConnectionRefusedError):  # the request was never sent
+                error.applied = Applied.NO
         finally:
             if kept is None:
                 await channel.close()

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.command_errors import CommandFailed, Exit
-from cluster.errors import ClusterError, NotLeader, OutcomeUnknown, RetryableError, Unavailable
+from cluster.errors import Applied, ClusterError, NotLeader, OutcomeUnknown, RetryableError, Unavailable
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import first_answers, gateways
 from cluster.v1 import admin_pb2
@@ -101,6 +101,8 @@ class ShardLeader:
         """When the shard's quorum was last checked."""
         self._leaderless_since = math.inf
         """When nodes started to report that they know no leader."""
+        self._in_doubt = False
+        """Whether a call since the leader's last response has an unknown outcome."""
 
     async def attempt(self, method: str, **fields: Any) -> Any:
         """Make one attempt, and return the leader's response, or None if a retry may succeed (`trouble` has the reason).
@@ -124,6 +126,7 @@ class ShardLeader:
             self._go_on(self._places.get(self._hinted) or (self._address.way.at(said) if said else None))
             return None
         except (Unavailable, OutcomeUnknown) as error:
+            self._in_doubt |= error.applied is Applied.UNKNOWN and not fields.get("dry_run")
             self.trouble = f"{self._address}: {error.message}"
             if self._hinted:
                 self.trouble = f"{self._hinted} reportedly leads shard {self.shard} but cannot be reached at {self.trouble}"
@@ -134,6 +137,11 @@ class ShardLeader:
         except RetryableError as error:
             self.trouble = error.message
             return None
+        except ClusterError as error:
+            if self._in_doubt:  # a refusal describes only the last attempt
+                error.applied = Applied.UNKNOWN
+            raise
+        self._in_doubt = False
         self.trouble = self._hinted = ""
         self._leads = bool(answer.leader)
         self._leaderless_since = math.inf
