@@ -56,6 +56,7 @@ pyproject.toml).
     environment.py    the environment variables of Kubernetes and OpenTelemetry
     access.py         the access control state of a secure cluster
     python_support.py the Python versions that run nodes and documents
+    guests.py         the tokens and principals of guests
     ids.py            identifiers of nodes, shards, documents and principals
     empty.py          shared empty containers
     decoding.py       the exceptions that decoding untrusted input can raise

@@ -86,6 +86,8 @@ IMPORT_CHANNEL = "-import"
 """The channel of the command that creates a document from an exported state."""
 ERASE_CHANNEL = "-erase"
 """Erases the document or its history at an operator's request. The payload holds the reason."""
+ADOPT_CHANNEL = "-adopt"
+"""Runs @on.adopt with {"guest": principal}. Only a gateway builds this payload, from the token of that guest."""
 ADDED_CHANNEL = "-added"
 """Applies the tally increments that a gateway's node coalesced from several clients (see handlers/additions.py)."""
 HTTP_CHANNEL = "-http"
@@ -888,6 +890,11 @@ class Program(Protocol):
 
         Nodes with differently named engines may compute different results. Code for an engine can be slow to compile.
         """
+        ...
+
+    @property
+    def admits_guests(self) -> bool:
+        """Whether the class has the option `guests`."""
         ...
 
     @property

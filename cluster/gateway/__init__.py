@@ -32,6 +32,7 @@ with `events.py` and writes it.
 | `codec.py` | converts messages to operations, and unary replies to messages |
 | `events.py` | converts replies and deltas to session and watch messages |
 | `identity.py`, `token_identity.py` | caller identity in a plain cluster; token authentication and revocation in a secure one |
+| `guest_admission.py` | restricts guests to their spaces, and rate-limits new ones |
 | `stream_token.py` | ends a stream when its token expires without renewal or is revoked |
 | `roles.py`, `audit.py` | the roles that admin calls require, and the audit log |
 | `refusing.py` | error responses for plaintext clients on a TLS port, and for excess connections |

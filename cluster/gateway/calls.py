@@ -50,7 +50,7 @@ def caller_of(identity: Identity, call: Call) -> Caller:
 
 
 def has_account(identity: Identity, caller: Caller) -> bool:
-    """Whether the caller is a specific user rather than the anonymous principal `anyone`."""
+    """Whether the caller is a specific user rather than a guest or the anonymous principal `anyone`."""
     return not (isinstance(identity, TokenIdentity) and identity.is_anyone(caller.principal))
 
 

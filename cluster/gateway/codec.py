@@ -15,9 +15,10 @@ import msgspec
 
 from cluster.decoding import UNDECODABLE
 from cluster.documents.declaration.presence import PRESENCE_BYTES_MAX
+from cluster.documents.runtime import ADOPT_CHANNEL
 from cluster.documents.state.blob import BLOB_BYTES_MAX, UPLOAD_DIGITS
 from cluster.documents.views.arguments import ARGUMENTS_BYTES_MAX
-from cluster.errors import InvalidRequest, TooLarge
+from cluster.errors import InvalidRequest, TooLarge, Unauthenticated
 from cluster.gateway.frames import Send
 from cluster.gateway.identity import key_of_call
 from cluster.gateway.limits import (
@@ -28,10 +29,12 @@ from cluster.gateway.limits import (
     PAGE_TOKEN_BYTES_MAX,
     Limits,
 )
+from cluster.guests import guest_of, is_guest
 from cluster.ids import KEY_BYTES_MAX, check_channel, check_key, check_space
 from cluster.session.operations import Consistency, Kind, Operation
 from cluster.v1 import documents_pb2 as wire
 
+ADOPTION_BYTES_MAX: Final = 256
 ASK_CHARACTERS_MAX: Final = 128
 REASON_CHARACTERS_MAX: Final = 1_000
 """The length limit of the reason for refusing an ask."""
@@ -149,7 +152,10 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
         send = request.send
         channel = send.channel
         payload = send.payload
-        check_channel(channel)
+        if channel == ADOPT_CHANNEL:
+            payload = adoption_payload(payload, principal)
+        else:
+            check_channel(channel)
     elif kind == "create":
         channel = ""
         payload = request.create.payload
@@ -231,6 +237,17 @@ def send_run(run: wire.SendRun, principal: str, session: bytes) -> list[Operatio
     ]
 
 
+def adoption_payload(payload: bytes, principal: str) -> bytes:
+    """Replace the guest's token in a message on ADOPT_CHANNEL with the principal that it proves. Raises InvalidRequest."""
+    if is_guest(principal):
+        raise InvalidRequest("a guest cannot adopt a guest: log in first")
+    try:
+        guest = guest_of(msgspec.json.decode(payload[:ADOPTION_BYTES_MAX], type=dict[str, str])["token"])
+    except (*UNDECODABLE, KeyError, Unauthenticated):  # the cause could quote the token
+        raise InvalidRequest('an adoption must have the payload {"token": GUEST_TOKEN}') from None
+    return msgspec.json.encode({"guest": guest})
+
+
 def answer_payload(ask: str, value: bytes) -> bytes:
     """Build the payload that answers an ask. Raises InvalidRequest.
 
@@ -260,7 +277,9 @@ def write_operation(
     """
     check_space(document.space)
     check_key(document.key)
-    if kind is Kind.SEND:
+    if kind is Kind.SEND and channel == ADOPT_CHANNEL:
+        payload = adoption_payload(payload, principal)
+    elif kind is Kind.SEND:
         check_channel(channel)
     if len(payload) > limits.payload_bytes_max:
         raise payload_too_large(payload, limits.payload_bytes_max)

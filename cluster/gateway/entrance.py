@@ -9,10 +9,12 @@ from collections.abc import Callable
 from cluster.gateway.backend import Backend
 from cluster.gateway.calls import Identity
 from cluster.gateway.fairness import FairBackend
+from cluster.gateway.identity import InsecureHeader
 from cluster.gateway.limits import Limits
 from cluster.gateway.redaction import discreet
 from cluster.gateway.resumption import ResumableSessions
 from cluster.gateway.session import Clock, Dependencies
+from cluster.gateway.token_identity import TokenIdentity
 from cluster.gateway.unary import UnaryCalls
 from cluster.http2.unfinished import Unfinished
 
@@ -33,7 +35,8 @@ class Entrance:
         self.limits = limits or Limits()
         self.clock_ms = clock_ms or _unix_time_ms
         self.dependencies = dependencies
-        self.backend = FairBackend(discreet(backend, identity), self.limits)
+        guests = identity.guests if isinstance(identity, TokenIdentity | InsecureHeader) else None
+        self.backend = FairBackend(discreet(backend, identity), self.limits, guests=guests)
         """The backend as clients see it: wrapped by `fairness`, and in a secure cluster also by `redaction`."""
         self.unary = UnaryCalls(self.backend, self.limits, randomness or random.Random())
         self.unfinished = Unfinished()

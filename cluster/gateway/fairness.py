@@ -6,6 +6,9 @@ The rate limiter uses virtual scheduling, as in GCRA: each batch advances the pr
 allowed rate. While that time is more than a second ahead of the clock, further operations are rejected. This takes one decision
 per batch of any size. A batch that exceeds the remaining burst is accepted whole, and the next one waits longer.
 
+All guests of one network share the limits of one principal, so creating guests gains a visitor nothing. Each guest gets only a
+part of those limits, so that one busy page does not throttle a whole classroom.
+
 Invariant: operations that open, change or end a watch are never rate-limited. Sessions rely on this, and limit their watches.
 """
 
@@ -20,7 +23,9 @@ from typing import Any, Final
 
 from cluster.errors import Overloaded
 from cluster.gateway.backend import Backend, Deliver, Stream
+from cluster.gateway.guest_admission import GuestAdmission
 from cluster.gateway.limits import Limits
+from cluster.guests import is_guest
 from cluster.logs import log_event
 from cluster.session.failures import failure_of
 from cluster.session.operations import Delta, Kind, Operation, Reply
@@ -33,6 +38,8 @@ STREAMS_RETRY_MS: Final = 1_000
 KNOWN_MIN: Final = 1_024
 """Idle principals are not pruned until this many are tracked."""
 LOGGED_EVERY_S: Final = 10.0
+GUEST_WEIGHT: Final = 4
+"""A guest reaches its own limits this many times sooner than a user."""
 
 _OF_WATCHES: Final = frozenset((Kind.WATCH, Kind.UNWATCH, Kind.ARGUMENTS, Kind.PRESENT))
 _payload = attrgetter("payload")
@@ -60,7 +67,15 @@ class FairBackend:
     clock: returns the time in seconds.
     """
 
-    def __init__(self, backend: Backend, limits: Limits, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        limits: Limits,
+        clock: Callable[[], float] = time.monotonic,
+        *,
+        guests: GuestAdmission | None = None,
+    ) -> None:
+        self._guests = guests or GuestAdmission()
         self._backend = backend
         self._streams_max = limits.principal_streams_max
         self._operations_per_second = limits.principal_operations_per_second
@@ -74,22 +89,28 @@ class FairBackend:
         """Open a rate-limited stream. Raises Overloaded if the principal has too many streams."""
         if not principal:
             return _SharedStream(self, self._backend.open(deliver), deliver)
+        if is_guest(principal):
+            pool = self.pool_of(principal)
+            self._check_streams(principal, max(1, self._streams_max // GUEST_WEIGHT))
+            self._check_streams(pool, self._streams_max)
+            return _GuestStream(self, self._backend.open(deliver), deliver, principal, pool)
+        self._check_streams(principal, self._streams_max)
+        return _OwnStream(self, self._backend.open(deliver), deliver, principal)
+
+    def _check_streams(self, principal: str, most: int) -> None:
         use = self.use_of(principal)
-        if use.streams >= self._streams_max:
+        if use.streams >= most:
             if self._may_log():
                 logger.warning(
                     "%(principal)s has %(bound)s = %(streams)d streams; new streams are rejected until it closes some",
                     log_event("principal_hoards", principal=principal, bound="principal_streams_max", streams=use.streams),
                 )
             raise Overloaded(
-                f"{principal} has reached the limit of {self._streams_max} streams on this node",
+                f"{principal} has reached the limit of {most} streams on this node",
                 retry_after_ms=STREAMS_RETRY_MS,
                 bound="principal_streams_max",
-                limit=self._streams_max,
+                limit=most,
             )
-        stream = _OwnStream(self, self._backend.open(deliver), deliver, principal, use)
-        use.streams += 1
-        return stream
 
     @property
     def parts(self) -> Sequence[int]:
@@ -125,17 +146,26 @@ class FairBackend:
             use = self._uses[principal] = _Use()
         return use
 
-    def charge(self, principal: str, use: _Use, operations: int, size: int) -> Overloaded | None:
+    def charge(self, principal: str, use: _Use, operations: int, size: int, weight: int = 1) -> Overloaded | None:
         """Charge a principal for a batch. If the principal is over a limit, charge nothing and return the error."""
         now = self._clock()
         latest = now + AHEAD_S
         if use.operations_until > latest:
-            return self._over(principal, "operations", self._operations_per_second, use.operations_until - latest)
+            return self._over(principal, "operations", self._operations_per_second // weight, use.operations_until - latest)
         if use.bytes_until > latest:
-            return self._over(principal, "bytes", self._bytes_per_second, use.bytes_until - latest)
-        use.operations_until = max(use.operations_until, now) + operations / self._operations_per_second
-        use.bytes_until = max(use.bytes_until, now) + size / self._bytes_per_second
+            return self._over(principal, "bytes", self._bytes_per_second // weight, use.bytes_until - latest)
+        use.operations_until = max(use.operations_until, now) + weight * operations / self._operations_per_second
+        use.bytes_until = max(use.bytes_until, now) + weight * size / self._bytes_per_second
         return None
+
+    def pool_of(self, guest: str) -> str:
+        """Return the name under which the guests of this guest's network are counted."""
+        return f"the guest network {self._guests.network_of(guest)}"
+
+    def charge_guest(self, guest: str, pool: str, operations: int, size: int) -> Overloaded | None:
+        """Like `charge`, for a guest and then its pool. A guest who is over its own limit costs the pool nothing."""
+        own = self.charge(guest, self.use_of(guest), operations, size, GUEST_WEIGHT)
+        return own or self.charge(pool, self.use_of(pool), operations, size)
 
     def _may_log(self) -> bool:
         if self._clock() - self._logged_s < LOGGED_EVERY_S:
@@ -184,14 +214,18 @@ class _LimitedStream:
 class _OwnStream(_LimitedStream):
     """A rate-limited backend stream that belongs to one principal."""
 
-    def __init__(self, fair: FairBackend, stream: Stream, deliver: Deliver, principal: str, use: _Use) -> None:
+    def __init__(self, fair: FairBackend, stream: Stream, deliver: Deliver, principal: str) -> None:
         super().__init__(fair, stream, deliver)
         self._principal = principal
-        self._use = use
+        self._use = fair.use_of(principal)
+        self._use.streams += 1
+
+    def _charge(self, operations: int, size: int) -> Overloaded | None:
+        return self._fair.charge(self._principal, self._use, operations, size)
 
     def submit(self, operations: list[Operation]) -> None:
         """Submit a batch. If the principal is over a limit, reject all operations except those on watches."""
-        error = self._fair.charge(self._principal, self._use, len(operations), sum(map(len, map(_payload, operations))))
+        error = self._charge(len(operations), sum(map(len, map(_payload, operations))))
         if error is not None:
             refused = [operation for operation in operations if operation.kind not in _OF_WATCHES]
             operations = [operation for operation in operations if operation.kind in _OF_WATCHES]
@@ -206,6 +240,23 @@ class _OwnStream(_LimitedStream):
         self._use.streams -= 1
 
 
+class _GuestStream(_OwnStream):
+    """A guest's stream, which also counts toward the limits of the network from which it was opened."""
+
+    def __init__(self, fair: FairBackend, stream: Stream, deliver: Deliver, principal: str, pool: str) -> None:
+        super().__init__(fair, stream, deliver, principal)
+        self._pool = pool
+        fair.use_of(pool).streams += 1
+
+    def _charge(self, operations: int, size: int) -> Overloaded | None:
+        return self._fair.charge_guest(self._principal, self._pool, operations, size)
+
+    def close(self) -> None:
+        """Close the stream and release both of its slots."""
+        super().close()
+        self._fair.use_of(self._pool).streams -= 1
+
+
 class _SharedStream(_LimitedStream):
     """The rate-limited backend stream for unary calls, on which each operation may belong to a different principal."""
 
@@ -214,7 +265,10 @@ class _SharedStream(_LimitedStream):
         fair, taken = self._fair, []
         for operation in operations:
             principal = operation.principal
-            error = fair.charge(principal, fair.use_of(principal), 1, len(operation.payload))
+            if is_guest(principal):
+                error = fair.charge_guest(principal, fair.pool_of(principal), 1, len(operation.payload))
+            else:
+                error = fair.charge(principal, fair.use_of(principal), 1, len(operation.payload))
             if error is None:
                 taken.append(operation)
             else:

@@ -406,7 +406,9 @@ class HttpEdge:
         by_referer = not said
         if by_referer:
             said = _principals_of_referer(headers)
-        return self._identity.authenticate(peer, [(PRINCIPAL_METADATA, text) for text in said]).principal, by_referer
+        caller = self._identity.authenticate(peer, [(PRINCIPAL_METADATA, text) for text in said])
+        caller.check(space)
+        return caller.principal, by_referer
 
     def _visible_failure(self, failure: Failure, operation: Operation) -> Generator[Operation, Any, Failure]:
         """The failure that the caller may see. A principal that the gate denies learns nothing about the document."""

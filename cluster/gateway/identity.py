@@ -20,6 +20,8 @@ from urllib.parse import unquote
 
 from cluster.errors import InvalidName, PermissionDenied, Unauthenticated
 from cluster.gateway import audit
+from cluster.gateway.guest_admission import GuestAdmission
+from cluster.guests import GUEST_TOKEN, guest_of, is_guest
 from cluster.ids import Principal
 from cluster.logs import log_event
 from cluster.session.identity import GATEWAY_KEY_RANDOM_BYTES, IDENTITY_BYTES, TIME_BYTES, gateway_key
@@ -42,12 +44,14 @@ class Caller(NamedTuple):
     spaces: the spaces that the caller may use. Empty means all.
     proof: the source of that restriction, for error messages.
     delegate: the principal that acts on the caller's behalf, if any.
+    guests: if the caller is a guest, decides which spaces it may use.
     """
 
     principal: str
     spaces: frozenset[str] = frozenset()
     proof: str = "this token"
     delegate: str = ""
+    guests: GuestAdmission | None = None
 
     def check(self, space: str) -> None:
         """Raise PermissionDenied unless the caller may use this space. An empty name stands for the cluster itself."""
@@ -56,6 +60,8 @@ class Caller(NamedTuple):
                 audit.refused(self.principal, "use", space)
             spaces, wanted = ", ".join(sorted(self.spaces)), f"the space {space!r}" if space else "the cluster itself"
             raise PermissionDenied(f"{self.proof} is valid only for {spaces}, not for {wanted}", spaces=spaces)
+        if self.guests is not None:
+            self.guests.check(self.principal, space)
 
     def from_site(self, site: str, spaces: frozenset[str]) -> Caller:
         """Restrict the caller to the spaces that its page's origin may use. Raises PermissionDenied."""
@@ -90,9 +96,10 @@ def is_loopback_peer(peer: str) -> bool:
 class InsecureHeader:
     """The `Identity` of a plain cluster, which trusts the header `moot-principal: alice@acme` from any loopback caller."""
 
-    __slots__ = ("_listens_on_loopback",)
+    __slots__ = ("_listens_on_loopback", "guests")
 
-    def __init__(self, host: str) -> None:
+    def __init__(self, host: str, guests: GuestAdmission | None = None) -> None:
+        self.guests = guests or GuestAdmission()
         self._listens_on_loopback = is_loopback_host(host)
         if self._listens_on_loopback:
             logger.warning(
@@ -115,6 +122,9 @@ class InsecureHeader:
         values = principals_of(metadata)
         if len(values) != 1 or not isinstance(values[0], str):
             raise Unauthenticated(f"exactly one {PRINCIPAL_METADATA!r} header of the form agent@authority is required")
+        if is_guest(values[0]):
+            self.guests.arrive(values[0], host_of(peer))
+            return Caller(values[0], guests=self.guests)
         return Caller(client_principal(values[0]))
 
 
@@ -124,13 +134,16 @@ def whole_name(name: str) -> str:
 
 
 def principals_of(metadata: Iterable[tuple[str, str | bytes]]) -> list[str | bytes]:
-    """The principals that a caller claims in the insecure header, or else in a plain cluster's pseudo-token."""
+    """The principals that a caller claims in the insecure header, or else in a pseudo-token or a guest's token.
+
+    Raises Unauthenticated.
+    """
     given = list(metadata)
-    bearer = f"Bearer {PLAIN_TOKEN}"
+    plain, guest = f"Bearer {PLAIN_TOKEN}", f"Bearer {GUEST_TOKEN}"
     return [value for name, value in given if name == PRINCIPAL_METADATA] or [
-        value.removeprefix(bearer)
+        value.removeprefix(plain) if value.startswith(plain) else guest_of(value.removeprefix("Bearer "))
         for name, value in given
-        if name == "authorization" and isinstance(value, str) and value.startswith(bearer)
+        if name == "authorization" and isinstance(value, str) and value.startswith((plain, guest))
     ]
 
 

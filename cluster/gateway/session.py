@@ -234,7 +234,7 @@ class Session:
                 self._refuse(identifier, error)
             return
         principal = self._principal
-        limited = self._caller.spaces
+        limited = self._caller.spaces or self._caller.guests
         identity = self._identity
         open_operations = self._open
         open_max = self._limits.open_operations_max

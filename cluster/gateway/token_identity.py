@@ -15,7 +15,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 from cluster.access import ANYONE, NODE_AUTHORITY, REVOKED_AHEAD_S, Access
 from cluster.errors import PermissionDenied, Unauthenticated
 from cluster.gateway import audit
+from cluster.gateway.guest_admission import GuestAdmission
 from cluster.gateway.identity import PRINCIPAL_METADATA, Caller, client_principal, host_of
+from cluster.guests import GUEST_AUTHORITY, GUEST_TOKEN, guest_of, is_guest
+from cluster.ids import Principal
 from cluster.shard.model.entries import NOBODY
 
 if TYPE_CHECKING:
@@ -66,6 +69,8 @@ class TokenIdentity:
         self.access = access
         self._removed = removed
         self._clock_s = clock_s
+        self.guests = GuestAdmission()
+        """Admits no guests until the node replaces it, once it can read the deployed code."""
         self.streams: set[StreamToken] = set()
         """The tokens of all open streams."""
         self._known_access: Access | None = None
@@ -95,8 +100,8 @@ class TokenIdentity:
         return self._anyone
 
     def is_anyone(self, principal: str) -> bool:
-        """Whether the principal stands for callers without a token."""
-        return principal in (self._anyone, NOBODY)
+        """Whether the principal has no account: it is a guest, or stands for callers without a token."""
+        return principal in (self._anyone, NOBODY) or is_guest(principal)
 
     def check_account(self, peer: str, metadata: Metadata) -> None:
         """Like `authenticate`, but also raises Unauthenticated for `anyone`, and writes nothing to the audit log."""
@@ -113,6 +118,8 @@ class TokenIdentity:
             return self._anyones_token(PAGE_TOKEN_S, (space,))
         caller, (proven, _) = self.examine(peer, metadata)
         caller.check(space)
+        if caller.guests is not None:
+            raise PermissionDenied("a guest cannot get another token: use the guest token itself")
         if caller.delegate:
             raise PermissionDenied(f"the delegate {caller.delegate} cannot get a token for {caller.principal}")
         expires_s = min(proven.expires_s, int(self._clock_s()) + PAGE_TOKEN_S)
@@ -153,7 +160,7 @@ class TokenIdentity:
 
         Raises like `caller_of`.
         """
-        if not self._verifier.counts(proof.token, self._clock_s()):
+        if not is_guest(str(proof.token.principal)) and not self._verifier.counts(proof.token, self._clock_s()):
             _refuse("signature", "the key that signed this token was replaced: get a new token")
         return self.caller_of(proof)
 
@@ -184,7 +191,21 @@ class TokenIdentity:
         if scheme.lower() != SCHEME:
             _refuse("malformed", "the header `authorization` must have the form `Bearer TOKEN`")
         self.learn()
-        return Proof(self._verifier.verify(token.strip(), host_of(peer), self._clock_s()), user)
+        if token.startswith(GUEST_TOKEN):
+            if user:
+                _refuse_header()
+            return Proof(self._guest_claims(token, peer))
+        verified = self._verifier.verify(token.strip(), host_of(peer), self._clock_s())
+        if is_guest(user) or (verified.principal.authority == GUEST_AUTHORITY and is_guest(str(verified.principal))):
+            _refuse("authority", "only a guest token can prove the identity of a guest")
+        return Proof(verified, user)
+
+    def _guest_claims(self, token: str, peer: str) -> Token:
+        from cluster.security.tokens import Token  # plain clusters do not load the cryptography libraries
+
+        guest, now_s = guest_of(token), int(self._clock_s())
+        self.guests.arrive(guest, host_of(peer))
+        return Token(Principal.parse(guest), now_s + VISIT_S, now_s)
 
     def learn(self) -> None:
         """Apply changes of the access configuration, and end the streams whose tokens they invalidate."""
@@ -218,6 +239,10 @@ class TokenIdentity:
         """
         proven, user = proof
         authority = proven.principal.authority
+        if authority == GUEST_AUTHORITY and is_guest(guest := str(proven.principal)):
+            if guest in self._revoked:
+                _refuse("revoked", f"an operator has revoked the guest {guest}")
+            return Caller(guest, guests=self.guests)
         if authority not in self._authorities:
             if authority in self._removed():
                 _refuse("revoked", f"an operator has removed the authority {authority!r} from this cluster")

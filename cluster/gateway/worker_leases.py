@@ -18,7 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.documents.runtime import UNDO_PREFIX
-from cluster.errors import InvalidRequest, TooLarge, Unavailable
+from cluster.errors import InvalidRequest, PermissionDenied, TooLarge, Unavailable
 from cluster.gateway.backend import Backend, Stream
 from cluster.gateway.identity import Caller
 from cluster.gateway.stream_token import StreamToken
@@ -130,6 +130,8 @@ class Worker:
     def _open(self, request: wire.WorkOpen) -> None:
         check_space(request.space)
         self._caller.check(request.space)
+        if self._caller.guests is not None:
+            raise PermissionDenied("a guest cannot be a worker")
         self._space = request.space
         self._take = request.take or 1
         self._undoes = request.undoes

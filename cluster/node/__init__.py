@@ -24,6 +24,7 @@
 | `poison.py` | detects commands that crash or hang the process |
 | `power_loss.py` | detects whether the machine went down while the node was running |
 | `stuck_reads.py` | detects and quarantines reads that hang the process |
+| `guest_spaces.py` | determines which spaces admit guests |
 | `public_pages.py` | determines which spaces may serve public pages |
 | `resource_usage.py` | measures disk and memory usage |
 | `disk_space.py` | restricts writes as the disk fills up |

@@ -36,7 +36,7 @@ from cluster.documents.handlers.context import EPOCH
 from cluster.documents.handlers.flow_status import FlowStatus, flows_in
 from cluster.documents.http.requests import BadRequest
 from cluster.documents.refusal import refusal_of
-from cluster.documents.runtime import HTTP_CHANNEL, OpenAsk, Settings
+from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL, OpenAsk, Settings
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import Blob, BlobReference, Refused
@@ -52,6 +52,7 @@ from cluster.errors import (
     UnknownChannel,
     UnknownDocument,
 )
+from cluster.guests import guest_named, is_guest
 from cluster.ids import DocumentId, Position, Principal, check_space
 from cluster.replay.file import read_export
 from cluster.replay.timeline import end, views_of
@@ -295,6 +296,10 @@ class Simulation:
             found = self._visitors[name] = Visitor(self, name)
         return found
 
+    def guest(self, name: str) -> Visitor:
+        """Return the simulated client for a guest. The same name always yields the same guest, whose principal is `who`."""
+        return self.visitor(guest_named(name))
+
     def workers(self, *functions: Function[..., Any]) -> None:
         """Run these `@worker` functions to answer the document's asks from now on.
 
@@ -519,6 +524,12 @@ class Visitor:
         """
         return self._ask(Kind.SEND, channel, parameters or {})
 
+    def adopt_guest(self, guest: Visitor) -> None:
+        """Run the @on.adopt handler, as a page does after `guest` has logged in as this visitor."""
+        if is_guest(self.who) or not is_guest(guest.who):
+            raise ValueError('only a user can adopt, and only a guest can be adopted: ann.adopt_guest(simulation.guest("ann"))')
+        self._ask(Kind.SEND, ADOPT_CHANNEL, {"guest": guest.who})
+
     def create(self, **parameters: Any) -> Any:
         """Create the document. `simulate` does this by default, so it is needed only after a deletion or with `by=None`."""
         return self._ask(Kind.CREATE, "", parameters)
@@ -613,7 +624,7 @@ class Visitor:
         return reply
 
 
-_NEWER: Final = frozenset(("upload",))
+_NEWER: Final = frozenset(("upload", "adopt_guest"))
 """Methods added in later releases. A message with the same name takes precedence, so that older tests keep working."""
 _AMBIGUOUS: Final = (
     frozenset(name for name, member in vars(Visitor).items() if callable(member) and name[0] != "_") - {"send"} - _NEWER

@@ -165,6 +165,8 @@ class TestKit:
             case "watch":
                 self._screens.append(_Shown(visitor.watch(request.args), simulation))
                 return len(self._screens) - 1
+            case "adopt":
+                return Visitor.adopt_guest(visitor, simulation.visitor(request.name))
             case "asks":
                 return [{"id": ask.id, "request": ask.request} for ask in visitor.asks()]
             case "answer":

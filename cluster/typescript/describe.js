@@ -8,8 +8,9 @@ const MEMBERS = {
   message: "messages", alarm: "alarms", answer: "answers", view: "views", personal: "views", event: "events", export: "exports",
   get: "routes", route: "routes", refusal: "refusals", upgrade: "upgrades", record_upgrade: "record_upgrades", presence: "presence",
   link: "links", aggregate: "aggregates", construct: "construct", connect: "connect", disconnect: "disconnect", delete: "delete",
+  adopt: "adopt",
 };
-const ONCE = new Set(["construct", "connect", "disconnect", "delete"]);
+const ONCE = new Set(["construct", "adopt", "connect", "disconnect", "delete"]);
 
 /** A field, an argument or a member of a record. */
 function typed({ spelt, given, before }) {
@@ -52,6 +53,7 @@ export class Description {
     this.manifest = { ...file, version, on_missing: onMissing, ...(space && { space }), records: {}, policies: {}, fields: {} };
     this.parts.set("", this.document);
     this.manifest.gate = gate?.anyone ? "anyone" : this.#condition(gate, this.document, ["self", state], ["who"]);
+    if (this.document.guests !== undefined) this.manifest.guests = this.document.guests;
     if (listing) this.manifest.listing = listing.anyone ? "anyone" : this.#condition(listing, this.document, ["who"]);
     for (const [name, type] of Object.entries(state)) {
       this.#noteRecords(type);

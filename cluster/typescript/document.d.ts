@@ -401,6 +401,8 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   readonly add: T;
   /** Declares the constructor, which runs when the document is created. */
   construct<A extends Fields = Empty>(of: { args?: A; run(doc: Values<S>, ctx: Ctx, args: Values<A>): Nothing }): Construct<A>;
+  /** Declares the handler of `adoptGuest()`. The gateway has verified that `ctx.sender` holds the credential of `guest`. */
+  adopt(of: { run(doc: Values<S>, ctx: Ctx, guest: Principal): Nothing }): Part<"adopt">;
   /** Declares a message handler. `allow` restricts which of the principals that pass the gate may send the message. */
   message<A extends Fields = Empty, R = never, W = R>(of: {
     args?: A;
@@ -495,6 +497,8 @@ export declare function document<
   state: S;
   /** The policy that decides who may use the document at all. */
   gate: Policy<S>;
+  /** Whether visitors may use the documents as guests, without logging in. The gate applies to them too. Default: false. */
+  guests?: boolean;
   /** The policies that decide who sees each field or row. Unlisted fields are private. */
   visible?: V & Unknown<V, S>;
   /** The policies that decide who may increment each tally. */

@@ -4,7 +4,7 @@
 // export, which only code with access to the whole module knows: handle.js and describe.js.
 
 import { linkTo } from "./others.js";
-import { bool, declared, dict, maybe, str } from "./values.js";
+import { bool, declared, dict, maybe, principal, str } from "./values.js";
 
 export { space } from "./others.js";
 export {
@@ -28,6 +28,7 @@ export function document(of) {
   const maker = (kind, more) => (part) => declared({ args: {}, ...more, ...part, kind, document: made });
   const kinds = ["construct", "message", "alarm", "view", "personal", "export", "presence", "connect", "disconnect"];
   for (const kind of kinds) made[kind] = maker(kind);
+  made.adopt = maker("adopt", { args: { guest: principal } });
   made.event = maker("event", { fields: {} });
   made.answer = (part) => maker("answer", { args: { value: maybe(part.value) } })(part);
   const route = (kind, method) => (path, part) =>

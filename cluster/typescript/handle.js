@@ -20,6 +20,7 @@ const WRITE = {
   message: withArguments,
   alarm: withArguments,
   answer: (part, doc, ctx, args) => part.run(doc, ctx, args.value),
+  adopt: (part, doc, ctx, args) => part.run(doc, ctx, args.guest),
   link: without,
   connect: without,
   disconnect: without,
@@ -56,7 +57,7 @@ function asked(part, name) {
   if (part.kind === "get") return `route ${name}`;
   if (part.kind === "upgrade") return `upgrade ${part.since}`;
   if (part.kind === "record_upgrade") return `record_upgrade ${part.since} ${part.record.spelt}`;
-  return ["construct", "connect", "disconnect", "delete"].includes(part.kind) ? `${part.kind} ` : `${part.kind} ${name}`;
+  return ["construct", "adopt", "connect", "disconnect", "delete"].includes(part.kind) ? `${part.kind} ` : `${part.kind} ${name}`;
 }
 
 /** Make the function that nodes call, from the exports of the author's file. others: those of the files of other documents, by space. */

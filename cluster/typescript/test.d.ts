@@ -32,6 +32,8 @@ export function assertHidden<S>(scenario: (secret: S) => Promise<unknown>, optio
 export interface Simulation<M> {
   /** Returns a client that acts as the given principal, such as "ann@acme". */
   visitor(who: string): Visitor<M>;
+  /** Returns a client that acts as a guest. The same name always yields the same guest. */
+  guest(name: string): Visitor<M>;
   /** Creates another document in the same cluster, to test links and messages. Both documents share one clock. */
   beside<O = M>(...given: Creation<O, Omit<Options, "seed">>): Promise<Simulation<O>>;
   /**
@@ -67,6 +69,10 @@ export interface Answer {
 }
 
 export interface Visitor<M> {
+  /** The principal. */
+  readonly who: string;
+  /** Runs the `adopt` handler, as a page does after this guest has logged in. */
+  adoptGuest(guest: { readonly who: string }): Promise<void>;
   /** Sends a message, as a page would. A refusal rejects the promise with an error whose `name` is the refusal's export name. */
   send<C extends keyof MessagesOf<M> & string>(
     channel: C,

@@ -1,6 +1,7 @@
 // The API for testing documents. It drives a real node in a `moot testkit` subprocess, whose clock the test controls.
 
 import { spawn } from "node:child_process";
+import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import { createInterface } from "node:readline";
@@ -81,7 +82,10 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
   const on = (request) => ask({ ...request, of });
   const simulation = {
     beside: (args, options) => created({ do: "beside", of }, args, options),
+    guest: (name) => simulation.visitor(`~${createHash("sha256").update(name).digest("hex").slice(0, 32)}@guest`),
     visitor: (who) => ({
+      who,
+      adoptGuest: (guest) => on({ do: "adopt", who, name: guest.who }),
       send: (name, args = {}) => on({ do: "send", who, name, args }),
       http: (method, path, sent = {}) => on({ do: "http", who, name: method, args: { path, ...sent } }),
       view: (args = {}) => on({ do: "view", who, args }),

@@ -197,6 +197,11 @@ class DevelopmentNode:
             "needs_fresh_start": self.needs_fresh_start,
         }
 
+    def admits_guests(self, space: str) -> bool:
+        """Whether the latest code of a space has the option `guests`."""
+        program = self._programs.get(self.space(space))
+        return program is not None and program.admits_guests
+
     def pages(self) -> list[str]:
         """Return the URL path of the document `main` for each class that serves its own page."""
         routes = {space: self._programs[space].declaration.routes for space in self._spaces}

@@ -58,6 +58,7 @@ from cluster.errors import (
 from cluster.gateway.client_files import ClientFiles
 from cluster.gateway.error_pages import CREATE
 from cluster.gateway.guard import Guard, Receive, Scope, Send, Site
+from cluster.gateway.guest_admission import GuestAdmission
 from cluster.gateway.http import RULES, HttpEdge
 from cluster.gateway.http_errors import NOT_FOUND
 from cluster.gateway.http_server import HOST, settings_of
@@ -67,6 +68,7 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.login_path import LoginPath
 from cluster.gateway.session import STOPPING, Dependencies
 from cluster.gateway.websocket_sessions import WebSocketSessions
+from cluster.guests import is_guest
 from cluster.ids import DocumentId
 from cluster.session.operations import Failure, Kind, Operation, Reply
 from cluster.session.trace_context import Fields
@@ -152,8 +154,25 @@ class DocumentRequests:
         return reply if reply.failure is None else reply.failure
 
 
+class DevelopmentSpaces:
+    """The spaces of a development node that admit guests. Implements `cluster.gateway.guest_admission.Spaces`."""
+
+    def __init__(self, node: DevelopmentNode) -> None:
+        self._node = node
+
+    def admits(self, space: str) -> bool:
+        return self._node.admits_guests(space)
+
+    def any_admits(self) -> bool:
+        """Return True, because the next save may add the option."""
+        return True
+
+
 class AnyPrincipal:
     """An authenticator for development that trusts any claimed principal: `?as=alice` is alice@local."""
+
+    def __init__(self, node: DevelopmentNode) -> None:
+        self._guests = GuestAdmission(DevelopmentSpaces(node))
 
     def authenticate(self, peer: str, metadata: Any) -> Caller:
         """See gateway.calls.Identity."""
@@ -161,7 +180,7 @@ class AnyPrincipal:
         if len(names) != 1:
             raise Unauthenticated("specify exactly one principal, as in ?as=alice")
         try:
-            return Caller(principal_of(names[0]))
+            return Caller(principal_of(names[0]), guests=self._guests if is_guest(names[0]) else None)
         except ClusterError as error:
             raise Unauthenticated(error.message) from None
 
@@ -213,7 +232,7 @@ class DevelopmentServer:
         page = Guard(self._app, site, PAGE_RULES)
         backend = DevelopmentBackend(self._node, self._notify)
         watches = Watches(backend, Limits())
-        identity = AnyPrincipal()
+        identity = AnyPrincipal(self._node)
         edge = HttpEdge(DocumentRequests(self._node, self._notify), identity, watches, lambda space: True)
         files = ClientFiles(Guard(edge, site, RULES), site)
         documents = LoginPath(files, site, identity, self._dependencies)

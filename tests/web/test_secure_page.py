@@ -72,9 +72,9 @@ async def serving_application() -> AsyncIterator[tuple[Application, str]]:
         yield application, f"http://127.0.0.1:{port}"
 
 
-async def key_of(port: int) -> str:
+async def key_of(port: int, ca: bytes = AUTHORITY.certificate_pem) -> str:
     """The key in the certificate of a server, once the authority has vouched for it, as Chromium takes it."""
-    trusting = ssl.create_default_context(cadata=AUTHORITY.certificate_pem.decode())
+    trusting = ssl.create_default_context(cadata=ca.decode())
     _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting)
     certificate = x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
     writer.transport.abort()

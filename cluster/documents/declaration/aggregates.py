@@ -19,7 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from cluster.documents import canonical_json
-from cluster.documents.declaration.document import Document, marks_of
+from cluster.documents.declaration.document import Document, excludes, marks_of
 from cluster.documents.declaration.policies import RESOLVING_SEMANTICS, resolve_policy
 from cluster.documents.declaration.stateless_gate import StatelessGate
 from cluster.documents.state import StateType
@@ -191,6 +191,7 @@ class AggregateDeclaration:
     measures: a factory for each measure.
     indexes: the sort order of each index.
     outlets: the ways in which it reveals data of individual documents (see `_outlets`).
+    document: the class whose documents it aggregates.
     """
 
     name: str
@@ -201,10 +202,11 @@ class AggregateDeclaration:
     indexes: dict[str, Order]
     show: Show
     outlets: frozenset[object]
+    document: type[Document]
 
     def admits(self, who: Principal) -> bool:
         """See runtime.Aggregated."""
-        return self.gate.admits(who)
+        return not excludes(self.document, who) and self.gate.admits(who)
 
     def steps_read(self) -> int:
         """See runtime.Aggregated."""
@@ -281,7 +283,7 @@ def read_aggregates(
         if gate is not None and export is not None:
             asked, show = StatelessGate(gate, each(), semantics), partial(public_part, export.type, viewing=True)
             outlets = _outlets(declared.values(), asked, listing)
-            found[name] = AggregateDeclaration(name, export.name, asked, kinds, measures, indexes, show, outlets)
+            found[name] = AggregateDeclaration(name, export.name, asked, kinds, measures, indexes, show, outlets, cls)
     if len(found) > AGGREGATES_MAX:
         refuse(
             cls, "aggregate", f"there are more than {AGGREGATES_MAX} aggregates", "combine their measures in fewer aggregates"

@@ -53,6 +53,7 @@ from cluster.documents.handlers.links import link_fields
 from cluster.documents.handlers.outbox import outbox_field
 from cluster.documents.http.routes import read_route
 from cluster.documents.runtime import (
+    ADOPT_CHANNEL,
     CONNECT_CHANNEL,
     CONSTRUCT_CHANNEL,
     DELETE_CHANNEL,
@@ -417,6 +418,8 @@ class _ClassReader:
                 )
         elif mark.kind in ("connect", "disconnect"):
             self._connection(function, mark)
+        elif mark.kind == "adopt":
+            self._adoption(function, mark)
         elif mark.kind == "message":
             self._check_name(function, name)
             declaration.channels[name] = self._channel(name, function, mark)
@@ -453,6 +456,20 @@ class _ClassReader:
         if getattr(self.declaration, mark.kind) is not None:
             self._refuse(function, "connection", f"there are two @on.{mark.kind} handlers", "keep one")
         setattr(self.declaration, mark.kind, self._plain_handler(f"-{mark.kind}", function, mark))
+
+    def _adoption(self, function: Callable[..., Any], mark: Mark) -> None:
+        """Read an @on.adopt handler."""
+        if self.declaration.semantics < 4:
+            self._refuse(function, "decorators", "@on.adopt requires a newer bundle format", "remove it")
+        if self.declaration.adopt is not None:
+            self._refuse(function, "decorators", "there are two @on.adopt handlers", "keep one")
+        if len(marks_of(function)) > 1:
+            self._refuse(function, "decorators", "with a second decorator, a caller could name any guest", "keep @on.adopt")
+        channel = self.declaration.adopt = self._channel(ADOPT_CHANNEL, function, mark)
+        names = [parameter.name for parameter in channel.parameters]
+        if names != ["guest"] or self._hints(function).get("guest") is not Principal or channel.result is not None:
+            wanted = "the signature must be (self, ctx: Command, guest: Principal) -> None"
+            self._refuse(function, "signature", wanted, "change its signature")
 
     def _plain_handler(self, name: str, function: Callable[..., Any], mark: Mark) -> Channel:
         """Read a handler that takes only `ctx` and returns None."""

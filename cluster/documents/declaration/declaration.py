@@ -72,6 +72,7 @@ class Declaration:
     missing: Channel | None = None
     """The parameterless constructor, if the document is created on first access."""
     delete: Channel | None = None
+    adopt: Channel | None = None
     connect: Channel | None = None
     disconnect: Channel | None = None
     """Both are set or neither is. If a class defines only one, the other is a no-op."""

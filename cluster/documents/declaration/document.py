@@ -24,6 +24,7 @@ from cluster.documents.state import FieldOptions, Record, StateRoot, Window
 from cluster.documents.state.census import note_marker
 from cluster.documents.state.fields import ABSENT, check_option
 from cluster.documents.state.record import record_type_of
+from cluster.guests import GUEST_AUTHORITY, is_guest
 from cluster.ids import Principal, check_space
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ class Mark:
     """The metadata that an `on` or `read` decorator attaches to a function.
 
     kind: construct, message, alarm, answer, link, connect, disconnect, delete, upgrade, gate, listing, policy, view, export,
-    read-http or write-http.
+    adopt, read-http or write-http.
     allow: the policy of a message or an export.
     since: the source version of an upgrade hook.
     record: the record class that an upgrade hook returns.
@@ -189,6 +190,14 @@ class _On:
             return marked(function, Mark("link", link=linked))
 
         return marked(decorate, Mark("link"))  # a bare `@on.link` leaves this in the class, where it is rejected
+
+    def adopt(self, handler: F) -> F:
+        """Carries a guest's data over to the user who has logged in: `(self, ctx, guest: Principal)`.
+
+        The gateway has verified that `ctx.sender` holds the credential of `guest`. The handler runs after the gate has admitted
+        the sender, and may run again for the same guest.
+        """
+        return marked(handler, Mark("adopt"))
 
     def connect(self, handler: F) -> F:
         """Runs when a watch opens: `(self, ctx)`.
@@ -382,6 +391,11 @@ def anyone(self: object, who: Principal) -> bool:
 marked(anyone, Mark("gate"))
 
 
+def excludes(cls: type[Document], who: Principal) -> bool:
+    """Whether `who` is a guest and the class admits none, whatever its gates say."""
+    return who.authority == GUEST_AUTHORITY and not cls._moot_guests and is_guest(str(who))
+
+
 def is_policy(function: object) -> bool:
     """Whether a function is marked with @read.policy, or is `anyone`."""
     return function is anyone or any(mark.kind == "policy" for mark in marks_of(function))
@@ -433,6 +447,7 @@ class Document(metaclass=DocumentType):
     version: the version number of the state's schema, starting at 1.
     on_missing: if "create", the first read, watch or message for a key that does not exist creates the document, provided that
     the constructor and the gate allow it.
+    guests: whether visitors may use the documents as guests, without logging in. The gate applies to them too.
     space: the name of the space in which this class is deployed. Other documents use this name to link or send to documents of
     this class. Defaults to the class name in lower case.
     page: the web page that is served at the URL of each document, such as "static/index.html". Any client can fetch this file
@@ -446,6 +461,7 @@ class Document(metaclass=DocumentType):
         _moot_version: int
         _moot_creates_missing: bool
         _moot_space: str
+        _moot_guests: bool
         _moot_page: str
         _moot_inherited: dict[str, FunctionType]
 
@@ -495,6 +511,7 @@ class Document(metaclass=DocumentType):
         version: int = 1,
         on_missing: Literal["refuse", "create"] = "refuse",
         space: str = "",
+        guests: bool = False,
         page: str = "",
         **options: object,
     ) -> None:
@@ -502,6 +519,9 @@ class Document(metaclass=DocumentType):
         if space:
             check_space(space)
         cls._moot_space = space or cls.__name__.lower()
+        if type(guests) is not bool:
+            raise TypeError(f"guests of {cls.__name__} must be True or False")
+        cls._moot_guests = guests
         cls._moot_page = page
         cls._moot_inherited = {}
         if on_missing not in ("refuse", "create"):

@@ -51,6 +51,7 @@ _GUIDES: Final = {
     "Event": "presence.md#events",
     "Aggregate": "queries.md#aggregates",
     "field": "privacy.md",
+    "on.adopt": "guests.md#keep-a-guests-data-after-a-login",
     "on.alarm": "time.md",
     "on.answer": "asking.md",
     "on.connect": "presence.md#connect-and-disconnect-handlers",

@@ -19,7 +19,7 @@ import msgspec
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import Channel
-from cluster.documents.declaration.document import Document, anyone
+from cluster.documents.declaration.document import Document, anyone, excludes
 from cluster.documents.declaration.messages import Message
 from cluster.documents.execution import repairs
 from cluster.documents.execution.author_errors import (
@@ -87,6 +87,7 @@ from cluster.errors import (
     RejectedError,
     StorageDamaged,
 )
+from cluster.guests import GUEST_AUTHORITY, is_guest
 from cluster.ids import DocumentId, Principal
 from cluster.payloads import Redacted
 
@@ -546,7 +547,7 @@ class DocumentInstance:
         additions, settings = decode_additions(invocation.payload), self._settings_of(invocation)
         channel, denied, steps = self._program.tally(additions.tally), {}, 0  # steps: used by the gate
         failed: Outcome | None = None
-        asks = self._command_gate is not None or channel.allow is not anyone
+        asks = self._command_gate is not None or channel.allow is not anyone or any(map(is_guest, additions.by))
         for who in additions.by if asks else ():
             if steps >= settings.steps_max:
                 denied[who] = canonical_json.encode(NOT_ASKED)
@@ -571,6 +572,8 @@ class DocumentInstance:
 
     def run_channel(self, channel: Channel, invocation: Invocation, trigger: Trigger | None = None) -> Outcome:
         """Run a handler as a transaction. `trigger` is None for a client message, which must pass the gate."""
+        if invocation.sender.authority == GUEST_AUTHORITY and self._excludes_sender(invocation, trigger):
+            return Outcome(Code.DENIED, _DENIED)
         settings, journal, meter = self._settings_of(invocation), self._journal, METER
         meter.begin(settings.steps_max, settings.call_depth_max, self._program.declaration.semantics)
         journal.end_handles()  # the gate runs before the command
@@ -750,6 +753,11 @@ class DocumentInstance:
 
     # Access control
 
+    def _excludes_sender(self, invocation: Invocation, trigger: Trigger | None) -> bool:
+        """Whether a guest has requested this command, even a creation, from a class that admits no guests."""
+        requested = invocation.channel != UPGRADE_CHANNEL if trigger is None else trigger.gated
+        return requested and excludes(self._program.declaration.cls, invocation.sender)
+
     def _denial(self, channel: Channel, invocation: Invocation, who: Principal) -> Outcome | None:
         """Check the gate and the channel's policy. Return the DENIED outcome, or None if both allow the principal.
 
@@ -777,6 +785,8 @@ class DocumentInstance:
 
     def _ask_gate(self, channel: Channel, invocation: Invocation, who: Principal) -> tuple[Outcome | None, int]:
         """Like `_denial`, but outside a running command. Also returns the steps used. Raises ApplyHalted."""
+        if excludes(self._program.declaration.cls, who):
+            return Outcome(Code.DENIED, _DENIED), 0
         settings = self._settings_of(invocation)
         METER.begin(settings.steps_max, settings.call_depth_max, self._program.declaration.semantics)
         self._journal.end_handles()
@@ -802,6 +812,8 @@ class DocumentInstance:
 
     def admits(self, who: Principal, channel: str = "") -> bool:
         """See runtime.Instance."""
+        if excludes(self._program.declaration.cls, who):
+            return False
         if self._gate is not None and not self._evaluator.allows(self._gate, who):
             return False
         found = self._channels.get(channel)

@@ -19,6 +19,7 @@ from cluster.documents import canonical_json
 from cluster.documents.declaration.aggregates import AggregateDeclaration
 from cluster.documents.declaration.channels import NO_CONTEXT, Adding, Channel
 from cluster.documents.declaration.declaration import NO_CONSTRUCT, Declaration
+from cluster.documents.declaration.document import excludes
 from cluster.documents.declaration.schema import document_schema
 from cluster.documents.execution import upgrades
 from cluster.documents.execution.instance import DocumentInstance
@@ -28,6 +29,7 @@ from cluster.documents.http.get_requests import public_file
 from cluster.documents.http.requests import encoded
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
+    ADOPT_CHANNEL,
     CONSTRUCT_CHANNEL,
     DELETE_CHANNEL,
     HTTP_CHANNEL,
@@ -120,6 +122,11 @@ class DocumentProgram:
         return self.declaration.engine
 
     @property
+    def admits_guests(self) -> bool:
+        """See runtime.Program."""
+        return self.declaration.cls._moot_guests
+
+    @property
     def creates_missing(self) -> bool:
         """See runtime.Program."""
         return self.declaration.missing is not None
@@ -130,7 +137,8 @@ class DocumentProgram:
 
     def lists_to(self, who: Principal) -> bool:
         """See runtime.Program."""
-        return self.declaration.listing is not None and self.declaration.listing.admits(who)
+        listing = self.declaration.listing
+        return listing is not None and not excludes(self.declaration.cls, who) and listing.admits(who)
 
     def check(self, channel: str, payload: bytes, steps_max: int = 0) -> bytes:
         """See runtime.Program. Raises TooLarge if converting the values costs more than `steps_max` (0 for no limit)."""
@@ -191,6 +199,8 @@ class DocumentProgram:
             return declaration.construct or NO_CONSTRUCT
         if name == MISSING_CHANNEL:
             found = declaration.missing
+        elif name == ADOPT_CHANNEL:
+            found = declaration.adopt
         else:
             found = declaration.delete if name == DELETE_CHANNEL else declaration.channels.get(name)
         if found is None:

@@ -48,6 +48,7 @@ Place = tuple[str, ...]
 """A location in the manifest, as a path of member names."""
 GATE: Final = "gate"
 LISTING: Final = "listing"
+_UNNAMED: Final = ("routes", "links", "upgrades", "record_upgrades", "construct", "adopt", "connect", "disconnect", "delete")
 _DECORATORS: Final[Mapping[Place, Callable[[Any], Any]]] = {(GATE,): read.gate, (LISTING,): read.listing}
 """The decorators for conditions that are not ordinary policies."""
 _RESERVED: Final = {"view": ("who",), "route": ("who", "request")}
@@ -144,6 +145,7 @@ class DocumentClasses:
         them.
         """
         newer = [member for member in declared.SINCE_FORMAT_3 if self._semantics < 3 and getattr(self._manifest, member)]
+        newer += [member for member in declared.SINCE_FORMAT_4 if self._semantics < 4 and getattr(self._manifest, member)]
         self.findings += [((member,), "this member requires a newer bundle format") for member in newer]
 
     def _take_name(self, name: str, *place: str) -> None:
@@ -308,6 +310,8 @@ class DocumentClasses:
             handler = getattr(manifest, kind)
             if handler is not None:
                 self._add_write(kind, "", handler, mark, {}, "bool" if kind == "delete" else "None")
+        if manifest.adopt is not None:
+            self._add_write("adopt", "", manifest.adopt, on.adopt, {"guest": "Principal"})
         for name, message in manifest.messages.items():
             with self._at("messages", name):
                 allowed = on.message if message.allow is None else on.message(allow=self._policy(message.allow))
@@ -558,7 +562,7 @@ class DocumentClasses:
 
     def _add(self, place: Place, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any) -> None:
         """Add a function to the class under a unique name."""
-        if place[0] in ("routes", "links", "upgrades", "record_upgrades", "construct", "connect", "disconnect", "delete"):
+        if place[0] in _UNNAMED:
             name = "-".join(place)  # never called by name, so use one that cannot collide with an author's
             self.places[name] = place
         else:
@@ -582,7 +586,7 @@ class DocumentClasses:
             **self._body,
         }
         options: dict[str, Any] = {name: getattr(manifest, name) for name in ("version", "on_missing", "page", "space")}
-        cls: Any = DocumentType(manifest.document, (Document,), body, **options)
+        cls: Any = DocumentType(manifest.document, (Document,), body, guests=manifest.guests, **options)
         return cls  # type: ignore[no-any-return]
 
 

@@ -12,6 +12,7 @@ from msgspec import UNSET, Struct
 IDS_MAX: Final = 16
 SINCE_FORMAT_3: Final = ("routes", "sends", "presence", "links", "record_upgrades", "aggregates")
 """The members that require bundle format 3."""
+SINCE_FORMAT_4: Final = ("guests", "adopt")
 
 
 class Argument(Struct, frozen=True, forbid_unknown_fields=True):
@@ -253,6 +254,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     on_missing: Literal["refuse", "create"] = "refuse"
     page: str = ""
     space: str = ""
+    guests: bool = False
     records: dict[str, dict[str, str | RecordField]] = {}
     events: dict[str, dict[str, str | RecordField]] = {}
     refusals: dict[str, str | Refusal] = {}
@@ -273,6 +275,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     """Keyed by the old version and the record to produce, such as `1 Order`."""
     sends: dict[str, dict[str, dict[str, str | Argument]]] = {}
     """The arguments of the messages that are sent to other document classes, by space and name."""
+    adopt: Handler | None = None
     connect: Handler | None = None
     disconnect: Handler | None = None
     delete: Handler | None = None

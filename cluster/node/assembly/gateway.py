@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 
 from cluster.config import NodeConfig, disclosed
 from cluster.core.node_core import NodeCore
+from cluster.gateway.guest_admission import GuestAdmission
+from cluster.gateway.identity import InsecureHeader
 from cluster.gateway.limits import Limits
 from cluster.gateway.logins import providers
 from cluster.gateway.server import Gateway
@@ -25,6 +27,7 @@ from cluster.node.assembly.services import Services
 from cluster.node.assembly.storage import Storage
 from cluster.node.backend import NodeBackend, run_batch, run_operation
 from cluster.node.call_times import CallTimes
+from cluster.node.guest_spaces import GuestSpaces
 from cluster.node.loop import monotonic_ms
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.node_metrics import NodeMetrics, Sources
@@ -197,9 +200,14 @@ def build_servers(
     """Build the servers of a member or router. nodes: returns the nodes to which its clients may fail over."""
     sessions, secure = _SessionSource(core, nodes, config.shared_client_port), security is not None
     limits = _limits(config, files.clients, secure=secure)
+    guests = GuestAdmission(GuestSpaces(core.metadata, core.programs, core.bundle), config.principal_streams_max)
+    if security is not None:
+        security.identity.guests = guests
     return Gateways(
-        _client_gateway(config, backend, limits, sessions, security, core.metadata, partial(_metrics_app, node_metrics, times)),
-        _http_gateway(config, backend, _limits(config, files.http, secure=secure), sessions, security),
+        _client_gateway(
+            config, backend, limits, sessions, security, guests, core.metadata, partial(_metrics_app, node_metrics, times)
+        ),
+        _http_gateway(config, backend, _limits(config, files.http, secure=secure), sessions, security, guests),
         _metrics_server(config, node_metrics, times),
     )
 
@@ -210,6 +218,7 @@ def _client_gateway(
     limits: Limits,
     sessions: _SessionSource,
     security: NodeSecurity | RouterSecurity | None,
+    guests: GuestAdmission,
     metadata: MetadataCache,
     metrics: Callable[[], App],
 ) -> Gateway:
@@ -220,6 +229,7 @@ def _client_gateway(
             config.client_port,
             shared_port=config.shared_client_port,
             also=config.plain_client_hosts[1:],
+            identity=InsecureHeader(config.client_host, guests),
             limits=limits,
             clock_ms=sessions.cluster_ms,
             dependencies=sessions.dependencies,
@@ -248,16 +258,17 @@ def _http_gateway(
     limits: Limits,
     sessions: _SessionSource,
     security: NodeSecurity | RouterSecurity | None,
+    guests: GuestAdmission,
 ) -> HttpGateway | None:
     if not config.http_port:
         return None
-    from cluster.gateway.http_server import HttpGateway
+    from cluster.gateway.http_server import HOST, HttpGateway
 
     return HttpGateway(
         backend,
         config.http_port,
         limits=limits,
-        identity=security.identity if security is not None else None,
+        identity=security.identity if security is not None else InsecureHeader(HOST, guests),
         clock_ms=sessions.cluster_ms,
         dependencies=sessions.dependencies,
         origins=config.http_origins,

@@ -12,6 +12,7 @@ from cluster.documents.execution.repairs import check_order
 from cluster.documents.handlers.outbox import decode_delivery
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
+    ADOPT_CHANNEL,
     ANSWER_CHANNEL,
     DELIVER_CHANNEL,
     ERASE_CHANNEL,
@@ -81,7 +82,7 @@ class Leader(Protocol):
 
 def check_handler(channel: str) -> None:
     """Raise InvalidName unless `channel` is a valid handler name."""
-    if channel not in (HTTP_CHANNEL, ADDED_CHANNEL):
+    if channel not in (ADOPT_CHANNEL, HTTP_CHANNEL, ADDED_CHANNEL):
         check_channel(channel)
 
 

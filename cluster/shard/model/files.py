@@ -22,6 +22,7 @@ import msgspec
 
 from cluster.empty import NO_ENTRIES
 from cluster.errors import StorageDamaged
+from cluster.guests import quota_holder
 from cluster.ids import NodeId, ShardId
 from cluster.shard.messages.files import Hold
 from cluster.storage.engine import Batch, Engine
@@ -50,7 +51,7 @@ class Files:
 
     holds: this node's promises to retain uploads, by upload.
     holders: for each upload, the nodes that have confirmed that they store it durably.
-    unnamed: the bytes that each principal has uploaded and that no document references yet.
+    unnamed: the bytes that each `quota_holder` has uploaded and that no document references yet.
     wanted: the uploads for which a local leader needs to know whether a majority of its voters stores them.
     unknown: for each upload in `wanted`, the nodes that do not have it.
 
@@ -167,7 +168,7 @@ class Files:
     def _add(self, hold: Hold) -> None:
         self.holds[hold.upload] = self._of.setdefault((hold.space, hold.key), {})[hold.upload] = hold
         self.held[hold.hash] += 1
-        self.unnamed[hold.who] += hold.size
+        self.unnamed[quota_holder(hold.who)] += hold.size
 
     def renew(self, hold: Hold, batch: Batch) -> None:
         """Replace the promise for an upload with one that lasts longer."""
@@ -197,9 +198,9 @@ class Files:
         self.holders.pop(hold.upload, None)
 
     def _count(self, hold: Hold) -> None:
-        self.unnamed[hold.who] -= hold.size
-        if not self.unnamed[hold.who]:
-            del self.unnamed[hold.who]
+        self.unnamed[quota_holder(hold.who)] -= hold.size
+        if not self.unnamed[quota_holder(hold.who)]:
+            del self.unnamed[quota_holder(hold.who)]
 
     # -- references --------------------------------------------------------------------------------------------------
 

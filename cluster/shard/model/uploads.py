@@ -18,6 +18,7 @@ from typing import Final
 
 from cluster.documents.state.blob import BLOB_BYTES_MAX
 from cluster.errors import InvalidRequest, Overloaded, StorageFull, TooLarge, UploadLost
+from cluster.guests import quota_holder
 from cluster.session.operations import Operation
 from cluster.shard.messages.files import Hold
 from cluster.shard.model.entries import importer_of
@@ -27,7 +28,7 @@ from cluster.storage.engine import Batch
 from cluster.storage.files import StoredFile, part_bytes
 
 UNNAMED_BYTES_MAX: Final = 256 * 1024 * 1024
-"""The limit on unreferenced uploaded bytes per principal and node. All anonymous clients count as one principal."""
+"""The limit on unreferenced uploaded bytes per principal and node. Anonymous clients count as one, and so do guests."""
 UPLOADS_MAX: Final = 64
 UPLOADS_OF_ONE_MAX: Final = 8
 FIRST_PLACES: Final = 32
@@ -82,7 +83,7 @@ class Uploads:
             raise InvalidRequest(f"a file of at most {BLOB_BYTES_MAX} bytes must be sent inline with its message")
         if self._files.no_room:
             raise StorageFull(self._files.no_room, retry_after_ms=1000)
-        own = [upload.size for upload in self._open.values() if upload.who == who]
+        own = [upload.size for upload in self._open.values() if quota_holder(upload.who) == quota_holder(who)]
         if who != importer_of(operation.space):
             self._check_quotas(operation, named, set_by, sum(own))
         if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_place(batch, now_ms, is_first=not own):
@@ -129,10 +130,11 @@ class Uploads:
                 "before uploading more",
                 limit="unnamed_bytes_max",
             )
-        if self._files.unnamed[who] + own + size > UNNAMED_BYTES_MAX:
+        holder = quota_holder(who)
+        if self._files.unnamed[holder] + own + size > UNNAMED_BYTES_MAX:
             raise TooLarge(
-                f"{who} recently uploaded {self._files.unnamed[who]} bytes that no document references; send those files in a "
-                "message before uploading more",
+                f"{holder} recently uploaded {self._files.unnamed[holder]} bytes that no document references; send those "
+                "files in a message before uploading more",
                 limit="unnamed_bytes_max",
             )
 

@@ -199,6 +199,10 @@ class SystemProgram:
     answers = AnswerRedactor()
 
     @property
+    def admits_guests(self) -> bool:
+        return False
+
+    @property
     def creates_missing(self) -> bool:
         return False
 

@@ -62,12 +62,13 @@ const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user"
  * endsLogin: a callback that login.js sets.
  */
 export class Client {
-  constructor({ url = globalThis.location?.origin, principal, token, warnUnsent = true, offline = false, traceparent }) {
+  constructor({ url = globalThis.location?.origin, principal, token, guest, warnUnsent = true, offline = false, traceparent }) {
     const given = [url].flat().map((each) => new URL(PATH, each.replace(/^http/, "ws")).href);
     this.gateways = new Gateways(given, Math.random);
     this.as = principal ?? new URLSearchParams(globalThis.location?.search).get("as") ?? "";
     this.traceparent = traceparent;
-    this.token = token ?? (!this.as && isKnown() ? this.identify : undefined);
+    this.guest = guest && told("moot-user") === undefined;
+    this.token = token ?? (!this.as && (guest || isKnown()) ? this.identify : undefined);
     this.status = "connecting";
     this.outdated = false;
     this.principal = "";

@@ -101,6 +101,9 @@ export class LiveDocument {
     await this.write({ delete: {} });
   };
 
+  /** Proves to the document that the user was this browser's guest. Resolves to false if there is nothing to prove. */
+  adoptGuest = () => this.client.who("adoptGuest", this);
+
   /** Answers an ask that the document addressed to this principal. */
   answer = async (ask, value) => {
     return this.write({ answer: { ask: checkedName(ask), value: jsonOf(value) } });

@@ -2,10 +2,11 @@
 //
 // Users log in at an OpenID Connect provider with the authorization code flow and PKCE. The tokens are stored in this tab, which
 // shares its token with other tabs (tabs.js). For pages that a node serves, an authenticating proxy can identify the user
-// instead. A plain cluster accepts any name.
+// instead. A plain cluster accepts any name. With the option `guest`, everybody else is a guest (guest.js).
 //
 // Invariant: when a login fails or ends without a logout, `client.error` holds the cause.
 
+import { forgetGuest, guestToken, isGuest, storedGuest } from "./guest.js";
 import { currentGeneration, hasEnded, isLoggedOut, noteLogin, noteLogout } from "./logouts.js";
 import { warn } from "./refused.js";
 import { redeemOnce, supersedes } from "./rotation.js";
@@ -25,6 +26,7 @@ const NO_WAY_IN = `this cluster requires authentication: use connect({ token }),
 
 /** The token of whoever looks at this page. If nobody is known, the page waits for a login, or is refused where there is none. */
 export async function identify(client) {
+  if (isGuest(client)) return guestToken(client);
   client.openingTicket ??= client.lastTicket;
   if (followLogout(client)) return;
   const was = kept()?.token;
@@ -32,7 +34,7 @@ export async function identify(client) {
   if (hasLeft || followLogout(client)) return new Promise(() => {}); // only the next page connects
   if ((was || token) && !kept()?.token) return awaitLogin(client); // what somebody has written is never sent under another name
   if (token) share(client);
-  const known = token ?? (await ofNode(client));
+  const known = token ?? (client.guest ? guestToken(client, () => reopen(client)) : await ofNode(client));
   if (known) {
     import("./offline.js").catch(() => {}); // `logout` needs it, maybe when the node of this page is dead
     return known;
@@ -44,6 +46,19 @@ export async function identify(client) {
   const isStray = !client.error && OWN_STATE.test(new URLSearchParams(location.search).get("state"));
   if (isStray) report(client, failure("this login was started in another tab or at another address: log in again"));
   awaitLogin(client);
+}
+
+/** Sends the token of this browser's guest to a document, once the client has connected as a user. Returns whether it did. */
+export async function adoptGuest(client, document) {
+  while (!client.principal && !client.isOver) {
+    await new Promise((resolve) => {
+      const stop = client.subscribe(() => resolve(stop()));
+    });
+  }
+  const token = storedGuest(client);
+  if (!token || isGuest(client)) return false;
+  await document.send("-adopt", { token });
+  return true;
 }
 
 /** Nobody is known here. Nothing is tried until somebody logs in, which opens the page anew. */
@@ -173,6 +188,7 @@ function forgetForGood(client) {
  */
 export async function logout(client) {
   forgetForGood(client);
+  forgetGuest(client); // or the next user of this browser could adopt it
   noteLogout(random());
   endLogins(client);
   await client.forget();
@@ -348,7 +364,12 @@ function claimsOf(token) {
   } catch {} // not every answer has one
 }
 
-const kept = () => JSON.parse(globalThis.sessionStorage?.getItem(LOGIN) ?? "null");
+function kept() {
+  try {
+    return JSON.parse(sessionStorage.getItem(LOGIN));
+  } catch {} // some frames may store nothing, and can still be guests
+}
+
 const keep = (login) => (hasLeft && login.token) || sessionStorage.setItem(LOGIN, JSON.stringify(login));
 const forget = () => sessionStorage.removeItem(LOGIN);
 

@@ -1,0 +1,102 @@
+"""Determines which spaces admit guests, as declared by `class Room(Document, guests=True)`.
+
+The gateway checks this before it forwards a guest's request. Each document checks its own code too, which may be older.
+
+Invariant: a guest cannot make a node compile code that does not mention the option.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from cluster.errors import ApplyHalted, CodeMissing
+from cluster.shard.model.deployments import Space
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
+
+SINCE_FORMAT: Final = 4
+SEARCHED_BYTES_MAX: Final = 4 * 1024 * 1024
+"""After reading this much code, a search of all spaces pauses until the client retries."""
+_OPTION: Final = re.compile(rb'guests(?:\s*=|"\s*:\s*true)')
+"""Matches the option in a class definition or in a manifest, and some unrelated code."""
+
+
+class GuestSpaces:
+    """A cached check of the deployed code. Implements `cluster.gateway.guest_admission.Spaces`.
+
+    bundle: returns the bundle with a given hash, or None if this node does not have it.
+    """
+
+    def __init__(self, metadata: MetadataCache, programs: ProgramCache, bundle: Callable[[bytes], bytes | None]) -> None:
+        self._metadata = metadata
+        self._programs = programs
+        self._bundle = bundle
+        self._spaces: tuple[Space, ...] = ()
+        self._served: dict[bytes, bool | None] = {}
+        """Whether each code that `_spaces` serve admits guests, or None if it has not been examined."""
+        self._any: bool | None = None
+        self._read_bytes = 0
+        self._open: set[str] = set()
+        """The spaces that admitted guests when last checked. They go on doing so while their next code is being loaded."""
+
+    def admits(self, space: str) -> bool:
+        """Whether any code that is being served to this space's documents admits guests. Raises CodeMissing."""
+        self._refresh()
+        known = self._metadata.find_space(space)
+        try:
+            if known is None or not any(map(self._code_admits, known.served_codes)):
+                self._open.discard(space)
+                return False
+        except CodeMissing:
+            if space not in self._open:
+                raise
+        self._open.add(space)
+        return True
+
+    def any_admits(self) -> bool:
+        """Whether any space admits guests. Raises CodeMissing."""
+        self._refresh()
+        if self._any is None:
+            if any(map(self.admits, list(self._open))):
+                return True
+            self._any = any(self._served.values()) or self._search()
+        return self._any
+
+    def _refresh(self) -> None:
+        spaces = self._metadata.current.spaces
+        if spaces is not self._spaces:
+            self._spaces, self._any = spaces, None
+            self._served = {code: self._served.get(code) for space in spaces for code in space.served_codes}
+
+    def _search(self) -> bool:
+        self._read_bytes = 0
+        for code_hash in self._served:
+            if self._read_bytes > SEARCHED_BYTES_MAX:
+                break
+            try:
+                if self._code_admits(code_hash):
+                    return True
+            except CodeMissing:
+                continue
+        if None in self._served.values():
+            raise CodeMissing("this node is still loading the code that may admit guests", retry_after_ms=50)
+        return False
+
+    def _code_admits(self, code_hash: bytes) -> bool:
+        found = self._served[code_hash]
+        if found is None:
+            found = self._served[code_hash] = self._metadata.current.bundle_format >= SINCE_FORMAT and self._examine(code_hash)
+        return found
+
+    def _examine(self, code_hash: bytes) -> bool:
+        bundle = self._bundle(code_hash)
+        if bundle is not None:
+            self._read_bytes += len(bundle)
+            if not _OPTION.search(bundle):
+                return False
+        try:
+            return self._programs.get(code_hash).admits_guests  # also requests a missing bundle from the peers
+        except ApplyHalted:
+            return False

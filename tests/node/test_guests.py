@@ -1,0 +1,109 @@
+"""Tests for guests of a real secure node and router, with no identity provider."""
+
+from __future__ import annotations
+
+import json
+import logging
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.client import connect
+from cluster.errors import PermissionDenied, Unauthenticated
+from cluster.guests import guest_of
+from cluster.local.node_secrets import NodeSecrets
+from cluster.node.node import Node
+from cluster.security.router_credential import RouterCredential
+from tests.gateway.test_guest_admission import TOKEN
+from tests.node.membership.test_bootstrap import a_cluster
+from tests.node.test_router import COUNTER, a_router
+from tests.simulate.test_guests import SOURCE
+from tests.web.browser import CHROMIUM, browsing
+from tests.web.test_logins import SETTLED, after
+from tests.web.test_secure_page import key_of
+
+FILES = {
+    "__init__.py": SOURCE.replace("guests=True", 'guests=True, page="static/index.html"'),
+    "static/index.html": '<script type="module" src="static/page.js"></script>',
+    "static/page.js": """import { connect } from "/-/moot.js";
+        window.connect = connect;
+        window.client = connect({ guest: true });
+        window.party = client.document();""",
+}
+PARTY = [{"path": f"party/{path}", "content": text.encode()} for path, text in FILES.items()]
+
+
+def client_of(node: Node, token: str = "", address: str = "") -> Any:
+    """A client that trusts the node's current secrets. Without a token, it is an operator."""
+    own = NodeSecrets(Path(node.config.data_dir))
+    assert own.secrets is not None
+    ca = own.secrets.authority.certificate_pem.decode()
+    return connect(address or f"127.0.0.1:{node.config.client_port}", token=token or own.token(""), ca=ca)
+
+
+def stored(folder: Path, text: str) -> bool:
+    return any(text.encode() in file.read_bytes() for file in folder.rglob("*") if file.is_file())
+
+
+async def test_guests_of_a_secure_cluster(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG, "cluster")
+    async with a_cluster(tmp_path, init="secure") as (node, join), client_of(node) as operator:
+        await operator.admin("DeploySpace", space="counter", files=COUNTER)
+        with pytest.raises(Unauthenticated, match="no space of this cluster admits guests"):
+            async with client_of(node, TOKEN) as guest:
+                await guest.create("counter", "a")
+        await operator.admin("DeploySpace", space="party", files=PARTY)
+        secrets, file = NodeSecrets(tmp_path / "n1").secrets, tmp_path / "credential"
+        assert secrets is not None
+        file.write_text(RouterCredential.issue(secrets, ["127.0.0.1"], time.time()).encode())
+        async with a_router(join, router_credential=file) as (_, router):
+            for points, address in enumerate((router, ""), 1):
+                async with client_of(node, TOKEN, address) as guest:
+                    assert (await guest.send("party", "a", "score")).value == points
+                    for space in ("counter", "unknown"):
+                        with pytest.raises(PermissionDenied, match="does not admit guests"):
+                            await guest.create(space, "a")
+                    with pytest.raises(PermissionDenied, match="only documents"):
+                        await guest.admin("GetStatus")
+        await operator.admin("RotateSecrets", stolen=True)
+    node = Node(node.config)
+    await node.start()
+    try:
+        async with client_of(node, TOKEN) as guest:
+            assert (await guest.send("party", "a", "score")).value == 3
+    finally:
+        await node.stop()
+    assert guest_of(TOKEN) in caplog.text
+    assert TOKEN not in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed; this test is about a page in a browser")
+async def test_a_browser_keeps_its_guest_until_it_logs_out(tmp_path: Path) -> None:
+    async with a_cluster(tmp_path, init="secure") as (node, _), client_of(node) as operator:
+        await operator.admin("DeploySpace", space="party", files=PARTY)
+        url = f"https://127.0.0.1:{node.config.client_port}/party/a/"
+        secrets = NodeSecrets(tmp_path / "n1").secrets
+        assert secrets is not None
+        key = await key_of(node.config.client_port, secrets.authority.certificate_pem)
+        async with browsing(url, tmp_path, SETTLED, trusted_key=key) as page:
+            (token,) = await page.run("Object.values(localStorage)")
+            assert await page.run("Promise.all([party.send('score'), party.adoptGuest()])") == [1, False]
+            assert await page.run("party.add('cheers')") == 1
+            await after(page, "location.reload()")
+            assert await page.run("Promise.all([party.send('score'), client.principal])") == [2, guest_of(token)]
+
+            user = json.dumps(NodeSecrets(tmp_path / "n1").token("")())
+            assert await page.run(f"(window.own = connect({{ token: () => {user} }}).document()).adoptGuest()")
+            assert await page.run("Promise.all([own.send('score'), party.send('score')])") == [3, 1]
+            assert stored(tmp_path / "n1", f'{{"guest":"{guest_of(token)}"}}')
+            assert not stored(tmp_path / "n1", token.removeprefix("guest:"))
+
+            other = await page.another(url)
+            await other.until(f"client.principal === '{guest_of(token)}'")
+            await after(page, "client.logout()")
+            for tab in (page, other):
+                await tab.until(f"client.principal && client.principal !== '{guest_of(token)}'")
+            assert page.complaints == []
