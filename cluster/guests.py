@@ -50,4 +50,4 @@ def quota_holder(principal: str) -> str:
 def not_admitted(space: str) -> PermissionDenied:
     """Return the error for a guest in a space that admits none."""
     advice = "log in, or deploy it with guests=True (in TypeScript, guests: true)"
-    return PermissionDenied(f"the space {space[:63]!r} does not admit guests: {advice}")
+    return PermissionDenied(f"the space {space[:63]!r} does not admit guests: {advice}", by="guests")

@@ -63,7 +63,7 @@ class GuestAdmission:
     def check(self, guest: str, space: str) -> None:
         """Raise PermissionDenied unless a space admits guests. An empty name stands for the cluster itself."""
         if not space:
-            raise PermissionDenied("a guest may use only documents")
+            raise PermissionDenied("a guest may use only documents", by="guests")
         if self._spaces is None or not self._spaces.admits(space):
             audit.refused(guest, "use", space)
             raise not_admitted(space)

@@ -119,7 +119,7 @@ class TokenIdentity:
         caller, (proven, _) = self.examine(peer, metadata)
         caller.check(space)
         if caller.guests is not None:
-            raise PermissionDenied("a guest cannot get another token: use the guest token itself")
+            raise PermissionDenied("a guest cannot get another token: use the guest token itself", by="guests")
         if caller.delegate:
             raise PermissionDenied(f"the delegate {caller.delegate} cannot get a token for {caller.principal}")
         expires_s = min(proven.expires_s, int(self._clock_s()) + PAGE_TOKEN_S)

@@ -131,7 +131,7 @@ class Worker:
         check_space(request.space)
         self._caller.check(request.space)
         if self._caller.guests is not None:
-            raise PermissionDenied("a guest cannot be a worker")
+            raise PermissionDenied("a guest cannot be a worker", by="guests")
         self._space = request.space
         self._take = request.take or 1
         self._undoes = request.undoes
