@@ -168,6 +168,11 @@ class LiveCluster:
         return self.local.nodes
 
     @property
+    def gateways(self) -> list[LocalNode]:
+        """The nodes that workloads connect to: the routers, if there are any."""
+        return self.local.routers or self.nodes
+
+    @property
     def addresses(self) -> list[str]:
         """The gateway addresses of all nodes."""
         return [node.address for node in self.nodes]

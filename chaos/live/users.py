@@ -42,7 +42,7 @@ class Users(ABC):
 
     async def _connect(self, principal: str, settings: Settings, first: int = 0) -> Client:
         """Connect a new client, to the routers if there are any. `first` is the index of the node to try first."""
-        nodes = turned(self._live.local.routers or self._live.nodes, first)
+        nodes = turned(self._live.gateways, first)
         return await self._stack.enter_async_context(self._live.client(*nodes, principal=principal, settings=settings))
 
     def _start(self, work: Work) -> asyncio.Task[None]:

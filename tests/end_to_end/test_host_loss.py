@@ -35,11 +35,11 @@ pytestmark = [
 class Machines:
     """A secure cluster with one supervisor per host. It has the part of `LiveCluster` that `Load` uses.
 
-    nodes: the shared client address of each host.
+    nodes, gateways: the shared client address of each host.
     """
 
     def __init__(self, hosts: Hosts, folder: Path) -> None:
-        self.nodes = [f"{NETWORK}.{number}:7400" for number in HOSTS.values()]
+        self.nodes = self.gateways = [f"{NETWORK}.{number}:7400" for number in HOSTS.values()]
         self._hosts = hosts
         self._folder = folder
         self._environment = {**ENVIRONMENT, "HOME": str(folder)}
