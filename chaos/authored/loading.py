@@ -48,6 +48,8 @@ def load_test(place: str) -> Declaration:
 
 def _imported(file: Path) -> Any:
     """Import a test file as pytest does: relative to its project root, and with the project's document classes."""
+    if b"\0" in file.read_bytes():
+        raise ValueError("it is in UTF-16 or has null bytes: save it as UTF-8")
     root = next((folder for folder in file.parents if (folder / PROJECT).is_file()), file.parent)
     sys.path[:0] = [str(folder) for folder in dict.fromkeys((root, file.parent)) if str(folder) not in sys.path]
     if (root / PROJECT).is_file() and b"[tool.moot]" in (root / PROJECT).read_bytes():

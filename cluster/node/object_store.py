@@ -29,6 +29,7 @@ from cluster.errors import ArchiveDamaged, ConfigurationInvalid, Unavailable
 from cluster.node.folder_objects import FolderStore, create_file
 from cluster.own_folders import tighten
 from cluster.security.archive_keys import NO_KEYS, ArchiveKeys
+from cluster.text_files import MARKS, json_of
 
 KEYS: Final = {
     "s3": (("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),),
@@ -318,7 +319,21 @@ def _open(library: Any, url: str, credentials: str) -> Any:
     try:
         return library.store.from_url(url, config=keys, client_options=options, retry_config=RETRIES)
     except (library.exceptions.BaseError, ValueError) as error:
-        raise ConfigurationInvalid(f"{url}: {str(error).partition(chr(10))[0]}", field="archive", value=url) from error
+        cause = _key_file_mistake(keys) or str(error).partition("\n")[0]
+        raise ConfigurationInvalid(f"{url}: {cause}", field="archive", value=url) from error
+
+
+def _key_file_mistake(keys: dict[str, str]) -> str:
+    """Explain why a key file is not plain JSON, or return "". The library names neither the file nor the cause."""
+    file = keys.get("google_application_credentials") or keys.get("google_service_account")
+    if file is None:
+        return ""
+    try:
+        content = Path(file).read_bytes()
+        json_of(content)
+    except (OSError, ValueError, RecursionError) as error:
+        return f"cannot read the key file {file}: {error}"
+    return f"save the key file {file} as UTF-8 without a byte order mark" if content.startswith(MARKS) else ""
 
 
 def _keys(url: str) -> dict[str, str]:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from chaos.authored.loading import NoSuchTest, load_test
 from cluster.cli.app import app
 from cluster.client.context_file import Context
 from cluster.client.credentials import certificate_of
@@ -76,3 +77,9 @@ def test_a_project_file_in_the_wrong_case_is_named(name: str, tmp_path: Path) ->
     (tmp_path / name).touch()
     with pytest.raises(InvalidBundle, match=f"rename it to {name.lower()}"):
         from_path(tmp_path)
+
+
+def test_a_chaos_test_in_utf_16_is_named(tmp_path: Path) -> None:
+    (tmp_path / "table.py").write_text("import moot", "utf-16")
+    with pytest.raises(NoSuchTest, match="save it as UTF-8"):
+        load_test(str(tmp_path / "table.py"))

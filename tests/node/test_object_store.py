@@ -455,6 +455,16 @@ def test_the_client_gets_the_keys_of_the_environment(url, way, opened, monkeypat
     assert options["config"].items() >= {(name.lower(), f"the {name}") for name in way}
 
 
+@pytest.mark.parametrize(
+    ("content", "cause"), [(b"```json\n{}\n```", "code fence"), (b"", "empty"), ("{}".encode("utf-16"), "as UTF-8")]
+)
+def test_a_mistake_in_a_cloud_key_file_is_named(content, cause, tmp_path, monkeypatch):
+    (tmp_path / "key.json").write_bytes(content)
+    monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", str(tmp_path / "key.json"))
+    with pytest.raises(ConfigurationInvalid, match=rf"key\.json.*{cause}"):
+        ObjectStore("gs://bucket/x", "c1")
+
+
 def test_azure_never_prefers_the_machine_to_keys(opened, monkeypatch):
     monkeypatch.setenv("AZURE_CREDENTIAL_TYPE", "managed_identity")
     monkeypatch.setenv("AZURE_STORAGE_ACCOUNT_NAME", "account")
