@@ -43,7 +43,7 @@ async def log_in(tab: Tab) -> Any:
 
 async def after(tab: Tab, script: str) -> Any:
     """Run a script that loads another page, and return that page's status."""
-    await tab.run(f"window.isOld = true; void {script}")
+    await tab.run(f"window.isOld = true; void setTimeout(() => {script})")  # so that the reply precedes the navigation
     return await tab.until(SETTLED)
 
 
@@ -116,6 +116,30 @@ async def test_duplicated_tabs_redeem_each_refresh_token_once(tmp_path: Path) ->
         assert await absent.run(RENEW), "the old access token lasts until it expires"
         assert provider.redeemed[1:] == ["renewal-0", "renewal-1"]
         assert "renewal-" not in await absent.run("JSON.stringify(localStorage)")
+
+
+async def test_duplicated_tabs_send_saved_messages_once(tmp_path: Path) -> None:
+    async with site(tmp_path) as (_, page, address):
+        click, sent = "document.querySelector('#click').click()", "client.unsent === 0"
+        await page.run(f"{click}; addEventListener('pagehide', () => (localStorage.copy = JSON.stringify(sessionStorage)))")
+        await log_in(page)
+        await page.until(sent)
+        (saved,) = (item for item in json.loads(await page.run("localStorage.copy")).items() if "moot-written" in item[0])
+        copy = await duplicate(page, address)
+
+        async def count_after_a_click() -> Any:
+            await after(copy, f"(sessionStorage.setItem(...{json.dumps(saved)}), location.reload())")
+            await copy.run(click)
+            await copy.until(sent)
+            return await copy.run("client.document().read().then(({ count }) => count)")
+
+        claims = "localStorage['moot-claimed-batches']"
+        stored = await copy.until(claims)
+        await copy.run(f"delete {claims}")
+        assert await count_after_a_click() == 2, "the lock holds before localStorage has reached this tab"
+        await copy.run(f"{claims} = {json.dumps(stored)}")
+        await leave(page)
+        assert await count_after_a_click() == 3, "the claim outlives the tab"
 
 
 async def test_a_response_from_another_issuer_is_not_redeemed(tmp_path: Path) -> None:

@@ -446,6 +446,7 @@ export class Client {
 
   /** What is kept is for somebody, so it waits until the gateway has said who this is. */
   async admitted(link, told) {
+    if (this.written) await this.written.lock(told.principal);
     this.written?.take(told.principal);
     if (this.kept && !link.isOpen && !(await this.kept.admit(link, told))) return;
     if (!link.isOver) this.opened(link, told);
