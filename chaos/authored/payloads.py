@@ -16,7 +16,7 @@ from cluster.session.operations import Kind
 
 def encoded(value: Any) -> bytes:
     """Encode parameters or an answer as a client would."""
-    return sent_values.encode(value)
+    return sent_values.encode(sent_values.with_stored_enums(value))
 
 
 def decoded(payload: bytes) -> Any:

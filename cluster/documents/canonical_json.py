@@ -14,6 +14,7 @@ from __future__ import annotations
 import json
 import math
 import re
+from decimal import Decimal
 from itertools import accumulate
 from typing import Final, NoReturn
 
@@ -43,8 +44,11 @@ encode = msgspec.json.Encoder().encode
 """Encode a plain, finite value as canonical JSON: compact, with keys in mapping order and floats in their shortest form."""
 
 
-def parse(payload: bytes, *, bytes_max: int, depth_max: int) -> dict[str, object]:
-    """Decode a client's JSON object. Raises TooLarge (bytes, nesting) or InvalidPayload (everything else)."""
+def parse(payload: bytes, *, bytes_max: int, depth_max: int, large_floats: bool = False) -> dict[str, object]:
+    """Decode a client's JSON object. Raises TooLarge (bytes, nesting) or InvalidPayload (everything else).
+
+    large_floats: read an integer beyond 2**53 - 1 as a float if JavaScript prints that float with the same digits.
+    """
     if len(payload) > bytes_max:
         raise TooLarge(f"the payload has {len(payload)} bytes, at most {bytes_max} are allowed")
     if payload.count(b"[") + payload.count(b"{") > depth_max:
@@ -54,8 +58,10 @@ def parse(payload: bytes, *, bytes_max: int, depth_max: int) -> dict[str, object
         plain = encode(value) == payload
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise InvalidPayload(f"the payload is not JSON: {error}") from None
-    if not plain:
-        value = _parse_slowly(payload)
+    if large_floats and _LONG_NUMBER.search(payload):
+        value = _parse_slowly(payload, _LARGE_FLOATS)
+    elif not plain:
+        value = _parse_slowly(payload, _STRICT)
     if not has_short_numbers(payload) and _LONG_NUMBER.search(payload) and not in_range(value):
         raise InvalidPayload(
             "an integer in the payload exceeds 2**53 - 1; send it as a string if the parameter's type allows that"
@@ -151,6 +157,11 @@ def _float(text: str) -> float:
     return value
 
 
+def _integer_or_float(text: str) -> int | float:
+    value = _float(text)
+    return value if abs(value) > INTEGER_MAX and Decimal(repr(value)) == Decimal(text) else _integer(text)
+
+
 def _constant(text: str) -> NoReturn:
     raise InvalidPayload(f"{text} is not JSON")
 
@@ -165,19 +176,22 @@ def _any_float(text: str) -> float:
 
 
 _STRICT = json.JSONDecoder(object_pairs_hook=_object_of_pairs, parse_int=_integer, parse_float=_float, parse_constant=_constant)
+_LARGE_FLOATS = json.JSONDecoder(
+    object_pairs_hook=_object_of_pairs, parse_int=_integer_or_float, parse_float=_float, parse_constant=_constant
+)
 _LOOSE = json.JSONDecoder(
     object_pairs_hook=_object_of_pairs, parse_int=_any_integer, parse_float=_any_float, parse_constant=_any_float
 )
 
 
-def _parse_slowly(payload: bytes) -> object:
+def _parse_slowly(payload: bytes, decoder: json.JSONDecoder) -> object:
     """Decode a non-canonical payload, or report why it is invalid.
 
     The caller has bounded the nesting, and therefore the decoder's recursion depth.
     """
     try:
         text = payload.decode("utf-8")
-        value: object = _STRICT.decode(text)
+        value: object = decoder.decode(text)
         encode(value)
     except UnicodeDecodeError:
         raise InvalidPayload("the payload is not UTF-8") from None

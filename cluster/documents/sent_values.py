@@ -13,6 +13,7 @@ import dataclasses
 import operator
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set, ValuesView
+from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -75,6 +76,21 @@ def sendable(value: Any) -> Any:
         raise (InvalidPayload(message, field=path[0]) if path else InvalidPayload(message)) from None
 
 
+def with_stored_enums(value: Any, parents: tuple[int, ...] = ()) -> Any:
+    """Replace the Enum members in dicts, lists and tuples with their stored form, which is how the test kit sends them."""
+    if isinstance(value, Enum):
+        with suppress(TypeError):  # documents cannot declare this class, such as a Flag
+            return json_form(value)
+    if id(value) in parents or len(parents) > DEPTH_MAX:
+        return value  # `encode` reports it
+    parents += (id(value),)
+    if isinstance(value, dict):
+        return {with_stored_enums(key, parents): with_stored_enums(item, parents) for key, item in value.items()}
+    if type(value) in (list, tuple):
+        return tuple(with_stored_enums(item, parents) for item in value)
+    return value
+
+
 def _is_plain(value: Any) -> bool:
     """Whether a value needs no conversion. This is the hot path, so it copies nothing."""
     kind = type(value)
@@ -103,11 +119,22 @@ def _convert(value: Any, path: _Path) -> Any:
     if isinstance(value, msgspec.Struct):  # remains a Struct, to keep its tag and its renamed fields
         struct = copy.copy(value)
         for name in value.__struct_fields__:
-            msgspec.structs.force_setattr(struct, name, _member(name, getattr(value, name), path))
+            item = getattr(value, name)
+            converted = _member(name, item, path)
+            if not _encodes_as(item, converted):  # `omit_defaults` recognizes a default by its identity
+                msgspec.structs.force_setattr(struct, name, converted)
         return struct
     if (names := _field_names(type(value))) is not None:
-        return _object([(name, item) for name in names if (item := getattr(value, name)) is not msgspec.UNSET], path)
+        fields = [(name, getattr(value, name, msgspec.UNSET)) for name in names]
+        return _object([(name, item) for name, item in fields if item is not msgspec.UNSET], path)
     return _convert(_unwrap(value), path)
+
+
+def _encodes_as(value: Any, converted: Any) -> bool:
+    try:
+        return _encode(value) == _encode(converted)
+    except TypeError:
+        return False
 
 
 def _member(step: str | int, value: Any, path: _Path) -> Any:
@@ -183,10 +210,11 @@ def _numpy_time(value: Any) -> date | timedelta:
 
 
 def _enum(member: Enum) -> Any:
+    """Return the value, because the parameter need not be an Enum. If it is, the node finds the member by that value."""
     try:
-        return json_form(member)
-    except TypeError:  # documents cannot declare this class, such as a Flag
         return _convert(member.value, [])
+    except (TypeError, ValueError):
+        return json_form(member)
 
 
 def _text(value: str) -> str:

@@ -532,7 +532,7 @@ class Visitor:
 
         Raises PermissionDenied if the gate denies access, or InvalidArguments.
         """
-        return self._run(Kind.READ, "", sent_values.encode_arguments(arguments or {}))
+        return self._run(Kind.READ, "", sent_values.encode_arguments(sent_values.with_stored_enums(dict(arguments or {}))))
 
     def blob(self, blob: BlobReference | str, arguments: Arguments | None = None) -> Blob:
         """Download a blob by reference or hash. Raises UnknownBlob unless the visitor's view includes it, even if it exists."""
@@ -593,7 +593,7 @@ class Visitor:
         return Http(lambda method, payload: self._run(Kind.READ if method == "GET" else Kind.SEND, HTTP_CHANNEL, payload))
 
     def _ask(self, kind: Kind, channel: str, content: Any) -> Any:
-        return self._run(kind, channel, sent_values.encode(content))
+        return self._run(kind, channel, sent_values.encode(sent_values.with_stored_enums(content)))
 
     def _run(self, kind: Kind, channel: str, payload: bytes) -> Any:
         reply = self._reply(kind, channel, payload)

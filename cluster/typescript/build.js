@@ -113,7 +113,7 @@ async function compiled(bundle, source, others, program) {
     import * as module from ${JSON.stringify(source)};
     ${imports.join("\n")}
     export const handle = handler(module, {${others.map(({ space }, at) => `${JSON.stringify(space)}: other${at}`)}});`;
-  const { outputFiles } = await bundle({
+  const options = {
     stdin: { contents, resolveDir: LIBRARY, sourcefile: join(LIBRARY, "program.js") },
     outfile: join(TARGET, program),
     format: "iife",
@@ -121,9 +121,14 @@ async function compiled(bundle, source, others, program) {
     footer: { js: "program.handle;" },
     target: NODE,
     sourcemap: "external",
-  });
-  const [map, text] = ["map", "js"].map((suffix) => outputFiles.find(({ path }) => path.endsWith(`.${suffix}`)).text);
-  return { text, map: JSON.parse(map) };
+  };
+  const output = async (callsIt) => {
+    const { outputFiles } = await bundle({ ...options, define: { "globalThis.mootCallsHasOwnProperty": `${callsIt}` } });
+    const [map, text] = ["map", "js"].map((suffix) => outputFiles.find(({ path }) => path.endsWith(`.${suffix}`)).text);
+    return { text, map: JSON.parse(map) };
+  };
+  const plain = await output(false);
+  return /\bhasOwnProperty("\])?(\?\.)?\(/.test(plain.text) ? output(true) : plain; // see DICTIONARY in values.js
 }
 
 /** Run the program as a node does, without anything around it. Returns the exports of the author's file, in their order, the

@@ -4,7 +4,7 @@
 // calls.
 
 import { refuseLanguages } from "./languages.js";
-import { bare, shown } from "./values.js";
+import { bare, DICTIONARY, shown } from "./values.js";
 
 /** request: undefined while the program begins. */
 export const call = { request: undefined, effects: [], log: [] };
@@ -73,7 +73,7 @@ globalThis.structuredClone = function clone(value) {
   if (value instanceof Date) return new Date(+value);
   if (Object(value) !== value) return value;
   const copy = Object.fromEntries(Object.entries(value).map(([name, each]) => [name, clone(each)]));
-  return Object.getPrototypeOf(value) === null ? bare(copy) : copy;
+  return [null, DICTIONARY].includes(Object.getPrototypeOf(value)) ? bare(copy) : copy;
 };
 
 const INSTEAD = {

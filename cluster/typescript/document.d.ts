@@ -49,7 +49,7 @@ export declare function literal<const L extends readonly string[]>(...values: L)
 export declare function maybe<T, W>(of: Type<T, W>): Defaulted<T | null, W | null>;
 /** A list, which is empty by default. */
 export declare function list<T, W>(of: Type<T, W>): Defaulted<T[], W[]>;
-/** A dictionary, which is empty by default. It has no prototype, so test for a key with `in` or `Object.hasOwn`. */
+/** A dictionary, which is empty by default. It does not inherit keys such as "constructor". */
 export declare function dict<T, W>(of: Type<T, W>): Defaulted<Record<string, T>, Record<string, W>>;
 export declare function dict<K extends string, T, W>(key: Type<K>, of: Type<T, W>): Defaulted<Record<K, T>, Record<Name<K>, W>>;
 /** A set of immutable values in insertion order, which is empty by default. */

@@ -14,9 +14,14 @@ export function shown(value) {
   return JSON.stringify(value) ?? String(value);
 }
 
-/** Removes a dictionary's prototype, so that keys such as "constructor" find only its own entries. */
+/** The prototype of dictionaries. It has `hasOwnProperty` only in programs that call it (build.js), because it is also a valid key. */
+export const DICTIONARY = globalThis.mootCallsHasOwnProperty
+  ? Object.create(null, { hasOwnProperty: { value: Object.prototype.hasOwnProperty, writable: true } })
+  : null;
+
+/** Replaces a dictionary's prototype, so that keys such as "constructor" find only its own entries. */
 export function bare(dictionary) {
-  Reflect.setPrototypeOf(dictionary, null);
+  Reflect.setPrototypeOf(dictionary, DICTIONARY);
   return dictionary;
 }
 

@@ -32,6 +32,10 @@ class Renamed(msgspec.Struct, frozen=True, rename="upper"):
     item: Any
 
 
+class Sparse(msgspec.Struct, omit_defaults=True):
+    items: tuple[int, ...] = (1,)
+
+
 def instance(base: type, *arguments: Any, **methods: Any) -> Any:
     """Return an instance of a new subclass."""
     return type("Foreign", (base,), methods)(*arguments)
@@ -48,7 +52,10 @@ def instance(base: type, *arguments: Any, **methods: Any) -> Any:
         (instance(timedelta, 0, 90), "PT90S"),
         (instance(datetime, 2030, 1, 31, 0, 0, 0, 0, UTC), "2030-01-31T00:00:00Z"),
         (datetime(2030, 1, 31, tzinfo=timezone(timedelta(seconds=-20))), "2030-01-31T00:00:20Z"),
-        (Enum("Size", {"SMALL": (1, 2)}).SMALL, "SMALL"),
+        (Enum("Size", {"SMALL": (1, 2)}).SMALL, [1, 2]),
+        (Enum("Marker", {"END": object()}).END, "END"),
+        (Sparse(), {}),
+        (Box.__new__(Box), {}),
         (Flag("Access", "READ WRITE")(3), 3),
         (Fraction(1, 2), 0.5),
         (Box(Renamed(BOB)), {"item": {"ITEM": "bob@acme"}}),

@@ -156,12 +156,24 @@ def test_http(live: LiveCluster, client: sync.Client, language: str) -> None:
     check(language, JSON_ROWS, outcomes, client.read(language, "http").value, named="body")
 
 
-@pytest.mark.parametrize("word", ["constructor", "__proto__", "toString"])
+@pytest.mark.parametrize("word", ["constructor", "__proto__", "toString", "hasOwnProperty"])
 def test_a_typescript_dictionary_inherits_no_keys(classes: dict[str, type[Document]], word: str) -> None:
     document = classes["typescript"].simulate()
     for reset, count in ((False, 1), (False, 2), (True, 1)):
         document.visitor(ANN).count(word=word, reset=reset)
         assert document.state["words"] == {word: count}
+
+
+def test_a_typescript_dictionary_keeps_has_own_property(sources: dict[str, Path]) -> None:
+    code = TYPESCRIPT.replace("doc.words[word] ?? 0", 'doc.words.hasOwnProperty("tea") ? 10 : doc.words[word] ?? 0')
+    document = load(project(sources["python"].parent, "guarded", code)).simulate()
+    for word in ("constructor", "__proto__", "tea", "hasOwnProperty"):
+        document.visitor(ANN).count(word=word, reset=False)
+    assert document.state["words"] == {"constructor": 1, "__proto__": 1, "tea": 1, "hasOwnProperty": 11}
+
+
+def test_javascript_sends_what_stringify_preserves() -> None:
+    subprocess.run(["node", HERE / "like_stringify.mjs"], check=True, timeout=100)
 
 
 def test_a_map_is_not_stored_as_an_empty_dictionary(classes: dict[str, type[Document]]) -> None:

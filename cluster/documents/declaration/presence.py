@@ -61,7 +61,7 @@ class PresenceField:
 
     def canonical(self, payload: bytes) -> bytes:
         """Return the canonical form of a client's value. Raises InvalidPayload or TooLarge."""
-        given = canonical_json.parse(payload, bytes_max=PRESENCE_BYTES_MAX, depth_max=_DEPTH_MAX)
+        given = canonical_json.parse(payload, bytes_max=PRESENCE_BYTES_MAX, depth_max=_DEPTH_MAX, large_floats=True)
         try:
             value = canonical_json.encode(self.type.to_json(read(self.type, given)))
         except (TypeError, ValueError, InvalidName) as error:

@@ -199,8 +199,11 @@ class Request:
         plain = METER.semantics >= 3 and _is_plain(kind)
         wanted = None if plain else state_type(kind, owner=Request)
         charge(1 + len(self.body) // 4)
+        large_floats = wanted is not None and METER.semantics >= 4
         try:
-            given = canonical_json.parse(b'{"value":%b}' % self.body, bytes_max=len(self.body) + 16, depth_max=JSON_DEPTH_MAX)
+            given = canonical_json.parse(
+                b'{"value":%b}' % self.body, bytes_max=len(self.body) + 16, depth_max=JSON_DEPTH_MAX, large_floats=large_floats
+            )
         except (InvalidPayload, TooLarge):
             # Omit the parser's message: it may differ between Python versions, and the result must replay identically.
             raise BadRequest("the body is not JSON") from None

@@ -532,14 +532,16 @@ class EnumType(KeyType):
 
     of: the Enum class.
     members: the members, keyed by their stored form.
+    names_by_value: a cache for spellings.py.
     """
 
-    __slots__ = ("_text", "by_name", "members", "of")
+    __slots__ = ("_text", "by_name", "members", "names_by_value", "of")
     plain_is_json = True
 
     def __init__(self, of: type[enum.Enum]) -> None:
         super().__init__(of.__name__)
         self.of = of
+        self.names_by_value: dict[bytes, str | int | None] | None = None
         values = [member.value for member in of]
         if not values:
             raise TypeError(f"{of.__name__} has no members")

@@ -7,6 +7,7 @@ writes times with microseconds, and browsers write base64 without padding. The l
     2026-01-31 12:00:00.123456+0100    2026-01-31T11:00:00.123Z     truncated to milliseconds
     -_8                                +/8=
     Text/Plain;charset="utf-8"         text/plain; charset=utf-8    the media type of a blob
+    [1, 2], for an Enum                "SMALL"                      the member with that value, if stored by name
     5.0, for an int                    5
     12.5, for a Decimal                "12.5"                       at most 15 digits, which no program rounds
 
@@ -22,10 +23,11 @@ import re
 import sys
 import uuid
 from collections.abc import Callable
-from datetime import datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
+from cluster.documents.canonical_json import encode
 from cluster.documents.state.blob import BlobType
 from cluster.documents.state.dicts import DictType
 from cluster.documents.state.lists import ListType
@@ -35,6 +37,8 @@ from cluster.documents.state.scalars import (
     BytesType,
     DatetimeType,
     DecimalType,
+    EnumType,
+    FloatType,
     IntType,
     TimedeltaType,
     UuidType,
@@ -49,6 +53,8 @@ FLOAT_DIGITS: Final = sys.float_info.dig
 """The number of decimal digits that a float always preserves."""
 _MOMENT: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)? ?(Z|[+-]\d\d(?::?\d\d)?)?\Z", re.ASCII)
 _FINE_FRACTION: Final = re.compile(r"(\.\d{6})\d+", re.ASCII)
+_SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes, Decimal, date, timedelta, uuid.UUID))
+_ENUM_VALUE_SIZE_MAX: Final = 256
 _DATETIME: Final = DatetimeType("datetime")
 
 
@@ -80,10 +86,14 @@ def respelled(kind: StateType | None, value: Any) -> Any:
     Raises TypeError or ValueError for values that no type can store: invalid Unicode and non-finite numbers.
     """
     if isinstance(kind, OptionalType):
-        kind = kind.inner
+        kind = None if value is None else kind.inner
+    if isinstance(kind, EnumType) and kind.by_name and not (isinstance(value, str) and value in kind.members):
+        return _names_by_value(kind).get(encode(respelled(None, value))) or value
+    if isinstance(kind, FloatType) and isinstance(value, int) and JSON_INT_MAX < abs(value) <= sys.float_info.max:
+        return float(value)
     if isinstance(value, dict):
-        named = _TEXTS.get(type(kind.key), _text) if isinstance(kind, DictType) else _text
-        members = {named(name): _member(kind, name, each) for name, each in value.items()}
+        key = kind.key if isinstance(kind, DictType) else None
+        members = {_key(key, name): _member(kind, name, each) for name, each in value.items()}
         if len(members) != len(value):
             raise ValueError("the dictionary has a duplicate key")
         return members
@@ -99,6 +109,39 @@ def item_type(kind: StateType | None, place: int) -> StateType | None:
     if isinstance(kind, FixedTupleType):
         return kind.items[place] if place < len(kind.items) else None
     return kind.item if isinstance(kind, ListType | TupleType | OrderedSetType) else None
+
+
+def _key(kind: StateType | None, name: str) -> Any:
+    if isinstance(kind, EnumType) and kind.by_name and name not in kind.members:
+        return _names_by_value(kind).get(_text(name).encode()) or respelled(kind, name)
+    return _TEXTS.get(type(kind), _text)(name)
+
+
+def _names_by_value(kind: EnumType) -> dict[bytes, str | int | None]:
+    """Map the JSON of each member's value to the member's name, or to None if several members share it."""
+    if kind.names_by_value is None:
+        names: dict[bytes, str | int | None] = {}
+        for name, member in kind.members.items():
+            if _is_small_builtin(member._value_):
+                text = encode(member._value_)
+                names[text] = None if text in names else name
+        kind.names_by_value = names
+    return kind.names_by_value
+
+
+def _is_small_builtin(value: Any) -> bool:
+    """Whether an author's value can be encoded without metering: it is small, and consists of tuples and built-in scalars."""
+    pending, size = [value], 0
+    while pending:
+        item = pending.pop()
+        size += len(item) if type(item) in (tuple, str, bytes) else 0
+        if size > _ENUM_VALUE_SIZE_MAX or (type(item) is float and not math.isfinite(item)):
+            return False
+        if type(item) is tuple:
+            pending += item
+        elif type(item) not in _SCALARS:
+            return False
+    return True
 
 
 def _member(kind: StateType | None, name: str, value: Any) -> Any:

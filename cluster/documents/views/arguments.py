@@ -51,7 +51,7 @@ def check_arguments(declaration: Declaration, raw: bytes) -> Arguments:
     if raw in (b"", b"{}"):
         return NO_ARGUMENTS
     try:
-        asked = canonical_json.parse(raw, bytes_max=ARGUMENTS_BYTES_MAX, depth_max=_DEPTH_MAX)
+        asked = canonical_json.parse(raw, bytes_max=ARGUMENTS_BYTES_MAX, depth_max=_DEPTH_MAX, large_floats=True)
     except InvalidPayload as error:
         raise InvalidArguments(f"the arguments are not valid JSON: {error}") from None
     views = {view.name: view for view in declaration.views}
