@@ -21,7 +21,7 @@ from cluster.client import connect
 from cluster.command_errors import CommandFailed
 from cluster.config import SHARDS_DEFAULT
 from cluster.documents.deploy.bundle import FORMAT, from_path
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, CodeMissing
 from cluster.local.connections import way_of_local
 from cluster.local.local_cluster import NODES_MAX, LocalCluster, LocalNode, exited, last_words
 from cluster.local.routers import wait_for_router
@@ -109,7 +109,13 @@ async def deploy_to(
     drop_fields: deploy even if the new code drops fields of existing documents.
     """
     async with operator as client:
-        await client.admin("DeploySpace", space=space, bundle=bundle, drop_fields=drop_fields)
+        for retries_left in reversed(range(12)):
+            try:
+                await client.admin("DeploySpace", space=space, bundle=bundle, drop_fields=drop_fields)
+                break
+            except CodeMissing:  # on a busy machine, compiling takes longer than a node waits
+                if not retries_left:
+                    raise
 
     async def knows(place: Place) -> bool:
         return any(each.name == space for each in (await ask_one(place, "ListSpaces")).spaces)
