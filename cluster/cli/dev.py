@@ -17,6 +17,7 @@ from cluster.cli.dev_supervisor import Supervisor, supervise
 from cluster.cli.output import cannot_listen, command, err, if_json, out, print_line, say, wants_json
 from cluster.command_errors import Exit, WrongUsage
 from cluster.documents.deploy.bundle import split_class
+from cluster.documents.deploy.project_spaces import space_paths
 from cluster.errors import InvalidBundle
 from cluster.python_support import require_supported_python
 from cluster.typescript.building import build
@@ -34,7 +35,8 @@ def dev(
 
     The server provides a web page that shows a document as several principals see it, along with its earlier states. When you
     save a file, the documents are upgraded in place; if that fails, the page and the terminal show why. The page lets you
-    select any document class in PATH, including those in modules that a file imports.
+    select any document class in PATH, including those in modules that a file imports, and those that a project lists under
+    `spaces` in its package.json or pyproject.toml.
 
     The page is reachable only from this machine. Its URL selects the principals and the document:
     ?as=alice&as=ben&as=eve&key=lobby. Submit the first form on the page to create the document. Handler output appears in the
@@ -66,7 +68,8 @@ def dev(
     guard = Guard(defaults.runaway_cpu_ms, defaults.runaway_memory_bytes, defaults.watchdog_ms)
     node = DevelopmentNode(path, lambda: time.time_ns() // 1_000_000, secrets.randbits(64), printed, guard.step)
     if supervisor is None:
-        build(path)
+        for each in space_paths(path):
+            build(each)
         node.look_at_files()
         return _checked(node.code())
     from cluster.cli.module_builder import ModuleBuilder

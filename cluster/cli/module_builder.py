@@ -1,6 +1,6 @@
-"""Rebuilds a WebAssembly or TypeScript document for `moot dev` whenever its source is saved.
+"""Rebuilds a project's WebAssembly and TypeScript documents for `moot dev` whenever their source is saved.
 
-The build runs in a child process. Documents keep using the previous module until it finishes.
+Each build runs in a child process. Documents keep using the previous code until all builds have finished.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from cluster.cli.wasm import module_of
 from cluster.command_errors import CommandFailed, Exit
 from cluster.documents.deploy.bundle import MANIFEST, document_path, source_in_typescript
 from cluster.documents.deploy.project_files import saved_files
+from cluster.documents.deploy.project_spaces import space_paths
 from cluster.errors import ClusterError
 from cluster.local.local_cluster import environment_of_children
 from cluster.other_name import PACKAGE
@@ -35,7 +36,7 @@ TOGETHER_NS: Final = 2_000_000_000
 class ModuleBuilder:
     """A file watcher for `moot dev` that compiles the author's source before the development node deploys it.
 
-    Exiting the context manager kills a running compiler.
+    Exiting the context manager kills running compilers.
 
     told: called with a status line about each build.
     """
@@ -43,52 +44,95 @@ class ModuleBuilder:
     def __init__(self, node: DevelopmentNode, told: Callable[[str], None]) -> None:
         self._node = node
         self._told = told
-        self._built: dict[Path, int] | None = None
-        """The modification times of the sources at the last build, as in `_Source.saved`."""
-        self._building: subprocess.Popen[bytes] | None = None
-        self._failure = ""
+        self._builds: dict[Path, _Build] = {}
+        self._has_built = False
+        """Whether a build has run since the node last read the files."""
 
     def __enter__(self) -> ModuleBuilder:
-        self._output = TemporaryFile()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        if self._building is not None and self._building.poll() is None:
-            os.killpg(self._building.pid, signal.SIGKILL)
-            self._building.wait()
-        self._output.close()
+        self._watch([])
 
     def look_at_files(self, *, wait: bool = False) -> bool:
-        """Like `DevelopmentNode.look_at_files`, but deploys nothing during a build. With `wait`, block until the build ends."""
-        if self._building is None:
-            self._build_if_saved()
-        built = self._building is not None
-        if self._building is not None:
-            code = self._building.wait() if wait else self._building.poll()
-            if code is None:
-                return False
-            self._building = None
-            # A rejected module was still built, and the node reports why it is rejected.
-            self._failure = "" if code in (Exit.DONE, Exit.REFUSED) else self._errors() or f"the build ended with {code}"
-            if self._failure and not self._node.saves:
-                self._node.look_at_files()  # start with the existing module
-        if self._failure:
-            return self._node.refuse(self._failure)
+        """Like `DevelopmentNode.look_at_files`, but deploys nothing during a build. With `wait`, block until the builds end."""
+        try:
+            self._watch(space_paths(self._node.path))
+        except ClusterError as error:
+            return self._node.refuse(error.message)
+        builds = self._builds.values()
+        for build in builds:
+            build.start_if_saved()
+            self._has_built |= build.is_running
+        for build in builds:
+            build.collect(wait=wait)
+        if any(build.is_running for build in builds):
+            return False
+        built, self._has_built = self._has_built, False
+        if failures := dict.fromkeys(build.failure for build in builds if build.failure):
+            if built and not self._node.saves:
+                self._node.look_at_files()  # start with the existing modules
+            return self._node.refuse("\n".join(failures))
         is_new = self._node.look_at_files()
         if built and not is_new:
             self._told("built: the module is the same as before")
         return is_new
 
+    def _watch(self, paths: list[Path]) -> None:
+        for path in self._builds.keys() - paths:
+            self._builds[path].close()
+        self._builds = {path: self._builds.get(path) or _Build(path, self._node.path, self._told) for path in paths}
+
+
+class _Build:
+    """The compiler process for one of a project's paths.
+
+    failure: the errors of the last build; empty if it succeeded.
+    """
+
+    def __init__(self, path: Path, project: Path, told: Callable[[str], None]) -> None:
+        self._path = path
+        self._project = project
+        self._told = told
+        self._built: dict[Path, int] | None = None
+        """The modification times of the sources at the last build, as in `_Source.saved`."""
+        self._building: subprocess.Popen[bytes] | None = None
+        self._output = TemporaryFile()  # noqa: SIM115, `close` closes it
+        self.failure = ""
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a compiler was started and its result has not been collected."""
+        return self._building is not None
+
+    def close(self) -> None:
+        """Kill the compiler if it is running."""
+        if self._building is not None and self._building.poll() is None:
+            os.killpg(self._building.pid, signal.SIGKILL)
+            self._building.wait()
+        self._output.close()
+
+    def collect(self, *, wait: bool) -> None:
+        """Record the compiler's result if it has exited."""
+        if self._building is None or (code := self._building.wait() if wait else self._building.poll()) is None:
+            return
+        self._building = None
+        # A rejected module was still built, and the node reports why it is rejected.
+        self.failure = "" if code in (Exit.DONE, Exit.REFUSED) else self._errors() or f"the build ended with {code}"
+
     def _errors(self) -> str:
         self._output.seek(0)
         return self._output.read().decode(errors="replace").strip()
 
-    def _build_if_saved(self) -> None:
+    def start_if_saved(self) -> None:
+        """Start the compiler if the sources have changed since its last start, unless it is still running."""
+        if self.is_running:
+            return
         try:
-            source = _source_of(self._node.path)
+            source = _source_of(self._path, self._project)
         except (ClusterError, CommandFailed, OSError) as error:
             # Nothing can be built. The node reports all other problems, but it does not know about compilers.
-            self._failure, self._built = str(error) if is_typescript(self._node.path) else "", {}
+            self.failure, self._built = str(error) if is_typescript(self._path) else "", {}
             return
         if source is None:
             return
@@ -130,14 +174,14 @@ class _Source(NamedTuple):
         return self.product.stat().st_mtime_ns + TOGETHER_NS >= max(self.saved.values(), default=0)
 
 
-def _source_of(path: Path) -> _Source | None:
+def _source_of(path: Path, project: Path) -> _Source | None:
     """Return the source of the document at a path, or None if it needs no build.
 
     Raises ClusterError, CommandFailed, OSError.
     """
     typescript = source_in_typescript(path)
     if typescript is not None:
-        return _Source(typescript.name, typescript_command(path), saved_files(path))
+        return _Source(typescript.name, typescript_command(path), saved_files(project))  # it may import any of them
     manifest = document_path(path)
     if manifest.name.lower() != MANIFEST:
         return None

@@ -13,16 +13,25 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from importlib import import_module
 from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
-from typing import Final
+from typing import Final, TypeVar
 
 from cluster.documents.declaration.document import Document
-from cluster.documents.deploy.bundle import classes_as_typed, document_and_class, document_path, from_path, origins, split_class
+from cluster.documents.deploy.bundle import (
+    Bundle,
+    classes_as_typed,
+    document_and_class,
+    document_path,
+    from_path,
+    origins,
+    split_class,
+)
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.sandbox.author_types import PREFIX
@@ -31,6 +40,8 @@ from cluster.typescript.building import build
 
 _LOADED: Final[dict[Path, DocumentProgram]] = {}
 """The programs loaded by path. They are retained so that their classes keep their identity."""
+
+Loaded = TypeVar("Loaded", bound=DocumentProgram)
 
 
 def load(path: Path | str) -> type[Document]:
@@ -52,6 +63,28 @@ def load(path: Path | str) -> type[Document]:
     if known is None or known.code_hash != program.code_hash:
         _LOADED[file] = program
     return program.declaration.cls
+
+
+def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[tuple[Bundle, Loaded]]:
+    """Return a bundle and its program for each document class in the files, or only for the one that their entry selects.
+
+    Raises InvalidBundle or TooLarge.
+    """
+
+    def made(entry: str) -> tuple[Bundle, Loaded]:
+        bundle = replace(files, entry=entry)
+        return bundle, program_of(bundle)
+
+    try:
+        first = made(files.entry)
+    except InvalidBundle as error:
+        classes = error.details.get("classes", "").split()
+        if not classes:
+            raise
+        first = made(f"{files.entry}:{classes[0]}")
+    declaration = first[1].declaration
+    others = [cls for cls in declaration.documents if cls is not declaration.cls] if ":" not in files.entry else []
+    return [first, *(made(f"{inside(cls)}:{cls.__name__}") for cls in others)]
 
 
 def _loaded(file: Path, entry: str) -> DocumentProgram:

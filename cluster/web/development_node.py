@@ -104,7 +104,7 @@ class DevelopmentNode:
         self.needs_fresh_start = False
         self._clock_ms = clock_ms
         self._random = random.Random(seed)
-        self._files: Bundle | None = None
+        self._files: dict[Path, Bundle] | None = None
         self._spaces: list[str] = []
         """The spaces of the document classes, in source order."""
         self._programs: dict[str, SavedProgram] = {}
@@ -131,7 +131,7 @@ class DevelopmentNode:
         self._files = files
         return self._deploy(files)
 
-    def _deploy(self, files: Bundle) -> bool:
+    def _deploy(self, files: dict[Path, Bundle]) -> bool:
         """Deploy one save. If the documents cannot be upgraded to it, they and the UI keep the previous code."""
         number = self.saves + 1
         self.needs_fresh_start = False
@@ -162,7 +162,7 @@ class DevelopmentNode:
             if refusal is not None:
                 self._on_print(f"{refusal.message.replace(OR_DROP, '')}\n")
 
-    def refuse(self, findings: str, files: Bundle | None = None) -> bool:
+    def refuse(self, findings: str, files: dict[Path, Bundle] | None = None) -> bool:
         """Keep the previous code. Rejected `files` are remembered so they are not retried. Returns whether the findings
         changed.
         """

@@ -17,17 +17,18 @@ from typing import Any, Final
 
 from cluster.documents.deploy.bundle import Bundle, decode, from_path
 from cluster.documents.deploy.loader import BundleLoader, Loadable
+from cluster.documents.deploy.project_spaces import check_distinct, space_paths
 from cluster.documents.execution.program import DocumentProgram
-from cluster.errors import InvalidBundle
-from cluster.simulate.importing import inside
+from cluster.simulate.document import space_of
+from cluster.simulate.importing import each_class
 
 MARK: Final = "zz-save"
 """The bundle file that holds the save number. It is not a Python file, so no code can import it."""
 
 
-def read_files(path: Path) -> Bundle:
-    """Read the current contents of the author's files. Raises InvalidBundle, TooLarge or OSError."""
-    return from_path(path)
+def read_files(project: Path) -> dict[Path, Bundle]:
+    """Read the author's files for each of a project's `space_paths`. Raises InvalidBundle, TooLarge or OSError."""
+    return {path: from_path(path) for path in space_paths(project)}
 
 
 def as_save(bundle: Bundle, number: int) -> bytes:
@@ -66,23 +67,10 @@ class SavingLoader(BundleLoader):
         return program
 
 
-def deployments(loader: SavingLoader, files: Bundle, number: int) -> list[tuple[bytes, SavedProgram]]:
-    """Return the bundles to deploy for a save: one per document class, or only the one that the author selected.
-
-    Raises InvalidBundle or TooLarge.
-    """
-
-    def made(entry: str) -> tuple[bytes, SavedProgram]:
-        bundle = as_save(replace(files, entry=entry), number)
-        return bundle, loader.load(bundle)
-
-    try:
-        first = made(files.entry)
-    except InvalidBundle as error:
-        classes = error.details.get("classes", "").split()
-        if not classes:
-            raise
-        first = made(f"{files.entry}:{classes[0]}")
-    declaration = first[1].declaration
-    others = [cls for cls in declaration.documents if cls is not declaration.cls] if ":" not in files.entry else []
-    return [first, *(made(f"{inside(cls)}:{cls.__name__}") for cls in others)]
+def deployments(loader: SavingLoader, files: Mapping[Path, Bundle], number: int) -> list[tuple[bytes, SavedProgram]]:
+    """Return the bundles to deploy for a save, with their programs. Raises InvalidBundle or TooLarge."""
+    made = {path: each_class(bundle, lambda one: loader.load(as_save(one, number))) for path, bundle in files.items()}
+    check_distinct(
+        (space, path) for path in made for space in sorted({space_of(program.declaration.cls) for _, program in made[path]})
+    )
+    return [(as_save(bundle, number), program) for classes in made.values() for bundle, program in classes]
