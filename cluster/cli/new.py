@@ -20,6 +20,7 @@ from cluster.projects.scaffold import (
     Template,
     class_of,
     guest_files,
+    party_files,
     project_files,
     template_text,
     typescript_files,
@@ -32,6 +33,7 @@ IGNORED: Final = "__pycache__/\n.venv/\n.moot/\n"
 PAGE_IGNORED: Final = "node_modules/\n**/static/*\n!**/static/index.html\n"
 """Additional entries for a project with a built page. A document with `page=` needs index.html to exist."""
 TYPESCRIPT_IGNORED: Final = "node_modules/\nbuild/\n"
+TEMPLATE_IGNORED: Final = {Template.WEB: PAGE_IGNORED, Template.PARTY: f"{TYPESCRIPT_IGNORED}/static/\n"}
 
 
 @command
@@ -39,31 +41,36 @@ def new(
     name: Annotated[str, typer.Argument(help="Name of the directory, the module and the space.", metavar="NAME")],
     template: Annotated[Template, typer.Option("--template", help="Document type to start from.")] = Template.COUNTER,
     lang: Annotated[
-        Language,
+        Language | None,
         typer.Option(
             "--lang",
-            help="Implementation language. All except python run as WebAssembly and support only the counter template.",
+            help="Implementation language. All except python run as WebAssembly. Only the counter template has a choice.",
+            show_default="python; typescript for party",
         ),
-    ] = Language.PYTHON,
+    ] = None,
 ) -> Exit:
     """Create a project with a working document type.
 
     The new directory contains the code, passing tests and a README. TypeScript projects also include a web page. The web
-    template pairs a Python document with a TypeScript page that Vite serves and builds.
+    template pairs a Python document with a TypeScript page that Vite serves and builds. The party template is a game for
+    guests in rooms, with a TypeScript document, React, Vite and Vitest.
 
     Exit codes: 0 created. 2 invalid name, or a non-empty directory with this name exists; nothing changed.
 
-    Example: moot new duel --template game; moot new tally --lang rust; moot wasm new tally
+    Example: moot new duel --template game; moot new snacks --template party; moot new tally --lang rust; moot wasm new tally
     """
     _check(name, template)
+    lang = lang or template.languages[0]
     if lang in GUESTS and name == "moot":
         raise _refused(
             "a WebAssembly project cannot be named moot, because it uses a library of that name", "choose another name"
         )
-    if lang is not Language.PYTHON and template is not Template.COUNTER:
+    if lang not in template.languages:
         raise _refused(f"the template {template} is not available in {lang}", "omit --template or --lang")
     folder = Path(name)
-    if lang is Language.TYPESCRIPT:
+    if template is Template.PARTY:
+        files = party_files(name)
+    elif lang is Language.TYPESCRIPT:
         files = typescript_files(name)
     else:
         files = guest_files(name, lang) if lang in GUESTS else project_files(name, template)
@@ -77,12 +84,12 @@ def new(
     except OSError as error:
         raise _refused(f"cannot create {name}: {error.strerror}", "use a writable directory with free space") from None
     if not (folder / ".gitignore").exists():
-        more = PAGE_IGNORED if template is Template.WEB else TYPESCRIPT_IGNORED if lang is Language.TYPESCRIPT else ""
+        more = TEMPLATE_IGNORED.get(template, TYPESCRIPT_IGNORED if lang is Language.TYPESCRIPT else "")
         (folder / ".gitignore").write_text(IGNORED + more)
     if_json({"folder": name, "template": str(template), "lang": str(lang), "files": sorted(files)})
     library = f"{npm_package.NAME}/"
     say(f"made {name}: {', '.join(sorted({library if file.startswith(library) else file for file in files}))}")
-    if template is Template.WEB:
+    if template in (Template.WEB, Template.PARTY):
         steps = ["npm install", "npm run dev"]
     elif lang is Language.TYPESCRIPT:
         steps = ["npm install", "npm test", "moot dev ."]
@@ -114,7 +121,7 @@ def _check(name: str, template: Template) -> None:
     taken = name in sys.stdlib_module_names or name in ("moot", "cluster", "chaos", "tests", "pytest", SYSTEM_SPACE)
     if taken or keyword.iskeyword(name) or keyword.iskeyword(cls):
         raise _refused(f"the name {name} is reserved by Python or Moot", "choose another name")
-    if cls != "Template" and f"class {cls}(" in template_text(template.document):
+    if cls != "Template" and re.search(rf"class {cls}\(|const {cls} = ", template_text(template.document)):
         raise _refused(f"the template {template} already has a class {cls}", "choose another name")
 
 

@@ -26,11 +26,19 @@ class Template(StrEnum):
     CHAT = "chat"
     GAME = "game"
     WEB = "web"
+    PARTY = "party"
+
+    @property
+    def languages(self) -> tuple[Language, ...]:
+        """The languages in which the template is available. The first is the default."""
+        if self is Template.COUNTER:
+            return tuple(Language)
+        return (Language.TYPESCRIPT if self is Template.PARTY else Language.PYTHON,)
 
     @property
     def document(self) -> str:
         """The template file of the document's code."""
-        return "web/document.txt" if self is Template.WEB else f"{self}.txt"
+        return {Template.WEB: "web/document.txt", Template.PARTY: "party/document.ts"}.get(self, f"{self}.txt")
 
 
 class Language(StrEnum):
@@ -113,6 +121,21 @@ def typescript_files(name: str) -> dict[str, bytes]:
         **{file: _written(name, f"typescript/{file}") for file in plain},
         **_client_files(),
         "README.md": _written(name, "typescript/readme.txt"),
+    }
+
+
+def party_files(name: str) -> dict[str, bytes]:
+    """Return the files of a party game: a TypeScript document, and React pages that Vite serves and builds."""
+    pages = ("index.html", "main.tsx", "Home.tsx", "Room.tsx", "client.ts", "style.css", "tsconfig.json")
+    plain = ("package.json", "vite.config.js", "vitest.config.js", *(f"web/{file}" for file in pages))
+    return {
+        f"{name}.ts": _written(name, Template.PARTY.document),
+        f"{name}.test.ts": _written(name, "party/test.ts"),
+        **{file: _written(name, f"party/{file}") for file in plain},
+        "tsconfig.json": _written(name, "typescript/tsconfig.json"),
+        **_client_files(),
+        "AGENTS.md": _written(name, "party/agents.txt"),
+        "README.md": _written(name, "party/readme.txt"),
     }
 
 

@@ -44,7 +44,7 @@ def made(folder: Path, name: str, template: Template, lang: Language = Language.
 @pytest.mark.parametrize(
     ("template", "lang"),
     [
-        *((template, Language.PYTHON) for template in Template),
+        *((template, Language.PYTHON) for template in Template if Language.PYTHON in template.languages),
         *share([(Template.COUNTER, lang) for lang, guest in GUESTS.items() if not guest.install], 1),
     ],
 )
@@ -60,7 +60,7 @@ def test_a_new_directory_passes_its_own_tests_and_can_be_deployed(tmp_path: Path
     assert "emplate" not in written
 
 
-@pytest.mark.parametrize("template", [each for each in Template if each is not Template.WEB])
+@pytest.mark.parametrize("template", [each for each in Template if each not in (Template.WEB, Template.PARTY)])
 def test_a_document_can_be_created_without_parameters_as_the_readme_says(tmp_path: Path, template: Template) -> None:
     project = made(tmp_path, "my_thing", template)
     assert "moot doc create my_thing/first --as alice@local\n" in (project / "README.md").read_text()
@@ -212,7 +212,9 @@ def test_names_that_cannot_be_a_module_and_a_space_are_refused(
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.parametrize(("name", "template"), [("message", "chat"), ("hand", "game"), ("too_much", "counter")])
+@pytest.mark.parametrize(
+    ("name", "template"), [("message", "chat"), ("hand", "game"), ("player", "party"), ("too_much", "counter")]
+)
 def test_names_of_other_classes_in_the_template_are_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, template: str
 ) -> None:

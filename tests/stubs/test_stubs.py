@@ -66,7 +66,7 @@ def test_python_clients_pass_strict_type_checking_which_finds_messages_that_a_do
     guide = tmp_path / "guide"
     guide.mkdir()
     files += document_types(guide)
-    for template in Template:
+    for template in (each for each in Template if each is not Template.PARTY):
         assert called("new", f"my_{template}", "--template", template, cwd=tmp_path).code == 0
         files.append(tmp_path / f"my_{template}" / next(iter(project_files(f"my_{template}", template))))
     use = tmp_path / "use.py"

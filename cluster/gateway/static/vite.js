@@ -23,18 +23,21 @@ const BUILD = {
   build: { rollupOptions: { output: { entryFileNames: "[name].js", chunkFileNames: "[name].js", assetFileNames: "[name][extname]" } } },
   experimental: { renderBuiltUrl: (file, { hostType }) => (hostType === "html" ? `static/${file}` : { relative: true }) },
 };
+/** The content security policy of nodes blocks fonts and sounds in `data:` URLs. */
+const BUILD_AT_ROOT = { build: { assetsInlineLimit: 0 } };
 
 /** Whether a request comes from a page that Vite has served. */
 const isOwn = ({ headers }) => headers.origin?.split("://")[1] === (headers.host ?? headers[":authority"]);
 
-/** Creates the plugin. `source` is the document's project or file, and `types` is the output file for its generated types. */
-export default function moot({ source = ".", types = "web/document.ts" } = {}) {
+/** Creates the plugin. vite.d.ts describes the options. */
+export default function moot({ source = ".", types = "web/document.ts", atRoot = false } = {}) {
   const program = process.env.MOOT ?? [".venv/bin/moot", ".venv/Scripts/moot.exe"].find(existsSync) ?? "moot";
   let node;
   let written;
   const expected = new WeakSet(); // errors of sockets that end with a page or with `moot dev`. Pages connect again by themselves
 
   async function writeTypes() {
+    if (!types) return;
     try {
       await promisify(execFile)(program, ["space", "schema", source, "--format", "typescript", "--output", types]);
     } catch (error) {
@@ -68,7 +71,7 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
     name: "moot",
 
     async config(_, { command }) {
-      if (command !== "serve") return BUILD;
+      if (command !== "serve") return atRoot ? BUILD_AT_ROOT : BUILD;
       const url = await startNode();
       console.log(`inspect the document and its history at ${url}`);
       const target = new URL(url).origin;
@@ -90,6 +93,7 @@ export default function moot({ source = ".", types = "web/document.ts" } = {}) {
     },
 
     configureServer(server) {
+      if (atRoot) return;
       server.middlewares.use((request, response, next) => {
         if (request.url.split("?")[0] !== "/") return next();
         response.writeHead(302, { location: `/dev/main${request.url}` }).end();
