@@ -15,6 +15,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
 
     demo.py play.py        `moot demo`, `moot play`
     new.py dev.py          `moot new`, `moot dev`
+    deploy.py              `moot deploy`
     dev_supervisor.py      restarts the server of `moot dev` when it gets stuck
     testkit.py             `moot testkit`
     worker.py              `moot worker`

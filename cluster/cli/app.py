@@ -32,6 +32,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
     ),
     "new": Listed("new", "Documents", "Create a project with a working document type."),
     "dev": Listed("dev", "Documents", "Run a document type in a local development server with live reload."),
+    "deploy": Listed("deploy", "Documents", "Build a project, and deploy its documents and pages."),
     "testkit": Listed("testkit", "Documents", "Run the simulator as a backend for document tests written in other languages."),
     "wasm": Group(
         "Documents",

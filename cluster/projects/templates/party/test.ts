@@ -4,12 +4,10 @@ import { expect, test } from "vitest";
 
 import type * as module from "./template";
 
-const ANN = "ann@guest", BEN = "ben@guest";
-
 /** A room in its first round, with Ben's screen. */
 async function playing() {
   const room = await simulate<typeof module>();
-  const ann = room.visitor(ANN), ben = room.visitor(BEN);
+  const ann = room.guest("ann"), ben = room.guest("ben");
   const screen = await ben.watch();
   await ann.send("join", { name: "Ann" });
   await ben.send("join", { name: "Ben" });
@@ -21,14 +19,14 @@ test("a snack that two players grab scores nothing", async () => {
   const { ann, ben, screen, snacks } = await playing();
   await ann.send("grab", { snack: snacks[0] });
   await ben.send("grab", { snack: snacks[0] });
-  expect(screen.view).toMatchObject({ phase: "revealed", players: { [ANN]: { score: 0 }, [BEN]: { score: 0 } } });
+  expect(screen.view).toMatchObject({ phase: "revealed", players: { [ann.who]: { score: 0 }, [ben.who]: { score: 0 } } });
 });
 
 test("the round is scored when time is up", async () => {
   const { room, ann, ben, screen, snacks } = await playing();
   await ann.send("grab", { snack: snacks[0] });
   await room.advance(seconds(10));
-  expect(screen.view.players[ANN].score).toBe(snacks[0]);
+  expect(screen.view.players[ann.who].score).toBe(snacks[0]);
   await expect(ben.send("grab", { snack: snacks[1] })).rejects.toMatchObject({ name: "NotNow" });
 });
 
@@ -37,12 +35,13 @@ test("grabs are secret during the round", async () => {
     const { ann, snacks } = await playing();
     await ann.send("grab", { snack: snacks[choice] });
   };
-  await assertHidden(scenario, { secrets: [0, 1], viewer: BEN });
+  const { ben } = await playing();
+  await assertHidden(scenario, { secrets: [0, 1], viewer: ben.who });
 });
 
 test("an abandoned room is deleted", async () => {
   const { room, ann, screen } = await playing();
   await screen.close();
   await room.advance(hours(2));
-  await expect(ann.view()).rejects.toThrow();
+  await expect(ann.view()).rejects.toMatchObject({ reason: "DOCUMENT_DELETED" });
 });

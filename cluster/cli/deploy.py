@@ -1,0 +1,110 @@
+"""`moot deploy`: builds a project, and deploys its pages and all of its spaces."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any, Final, NamedTuple
+
+import typer
+
+from cluster.cli.output import changing, failure_of, if_json, say, styled
+from cluster.cli.reach import Cluster
+from cluster.cli.space import checked_space
+from cluster.cli.space_check import say_doubts
+from cluster.cli.space_deploy import DropFields, Force, Hosts, call_deploy, may_drop, read_bundle, say_dropped, urls_of
+from cluster.command_errors import CommandFailed
+from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.project_spaces import check_distinct, space_paths
+from cluster.errors import ClusterError
+from cluster.overview.rows import row_of
+from cluster.projects.page_build import build_pages
+from cluster.python_support import require_supported_python
+from cluster.typescript.building import is_typescript
+
+HERE: Final = Path()
+
+
+class _Space(NamedTuple):
+    """A space of the project, the path of its code, and its encoded bundle."""
+
+    name: str
+    path: Path
+    bundle: bytes
+
+
+@changing("moot space list")
+def deploy(
+    cluster: Cluster,
+    project: Annotated[Path, typer.Argument(help="Project directory.")] = HERE,
+    hosts: Hosts = None,
+    force: Force = False,
+    drop_fields: DropFields = False,
+) -> None:
+    """Build a project, and deploy its documents and pages.
+
+    The command runs `npm run build` if package.json has that script. It then deploys every document type that `moot dev`
+    serves to the space that the type declares, under the rules of `moot space deploy`. --host applies to the first one.
+
+    The cluster checks all spaces before any is changed. They are then deployed one at a time, and the first one last, so that
+    its new pages find the others ready. If the command is interrupted, repeat it.
+
+    Exit codes: 0 deployed, or already deployed. 2 the build script failed. 3 no node is reachable. 4 the code is rejected. 5
+    outcome unknown: check `moot space list`.
+
+    Example: moot deploy --host game.localhost
+    """
+    require_supported_python()
+    spaces = _built(project)
+    orders, warnings = [], []
+    for space in spaces:
+        order: dict[str, Any] = {"space": space.name, "bundle": space.bundle, "plan": {}, "force": force}
+        if hosts and space is spaces[0]:
+            order["hosts"] = hosts
+        judged = call_deploy(cluster, **order, drop_fields=drop_fields, check_only=True)
+        warnings += judged.warnings
+        order["drop_fields"] = may_drop(judged, drop_fields, force, ".was()" if is_typescript(space.path) else "was=")
+        orders.append(order)
+    rows = _deploy_all(cluster, orders[::-1])
+    for space in spaces:  # only now do the links between them resolve
+        if rows[space.name]["changed"]:
+            say_doubts(space.name, space.bundle, cluster)
+    urls = [url for host in hosts or () for url in urls_of(cluster, host.lower())]
+    if_json({"spaces": rows, "warnings": warnings, "urls": urls})
+    for url in urls:
+        say(f"open     {url}")
+
+
+def _built(project: Path) -> list[_Space]:
+    """Build the pages and bundle every document class. Raises CommandFailed, InvalidBundle or TooLarge."""
+    from cluster.simulate.importing import each_class
+
+    paths, loader = space_paths(project), BundleLoader()
+    build_pages(project)
+    spaces = [
+        _Space(program.declaration.cls._moot_space, path, bundle.encode())
+        for path in paths
+        for bundle, program in each_class(read_bundle(path), lambda one: loader.load(one.encode()))
+    ]
+    for space in spaces:
+        checked_space(space.name)
+    check_distinct((space.name, space.path) for space in spaces)
+    return spaces
+
+
+def _deploy_all(cluster: Cluster, orders: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    """Deploy in order, and return the results by space. A failure names the spaces that were already deployed."""
+    rows: dict[str, dict[str, Any]] = {}
+    for order in orders:
+        try:
+            answer = call_deploy(cluster, **order)
+        except (ClusterError, CommandFailed) as error:
+            if not rows:
+                raise
+            failed = failure_of(error) if isinstance(error, ClusterError) else error
+            failed.state = f"stopped after deploying {', '.join(rows)}; repeat the command to resume"
+            raise failed from None
+        row = {**row_of(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
+        rows[order["space"]] = row
+        say(styled(order["space"], "bold") + f" {'now' if answer.changed else 'already'} runs {row['code_hash'][:12]}")
+        say_dropped(row["fields_dropped"])
+    return rows

@@ -1,0 +1,96 @@
+"""Tests for `moot deploy` on a secure cluster, and for the party template from `moot new` to a game."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from cluster.local.local_cluster import LocalCluster
+from tests.cli.terminal import Finished, called, moot
+from tests.cli.test_new import npm_in
+from tests.typescript.project import needs_node
+from tests.web.browser import CHROMIUM, Tab, browsing
+from tests.web.test_development_node import save
+
+pytestmark = pytest.mark.slow
+
+Deploy = Callable[..., Finished]
+
+
+@pytest.fixture(scope="module")
+def deploy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deploy]:
+    home = tmp_path_factory.mktemp("deploy")
+    folder = str(LocalCluster.create(home / "cluster", 1, shards=1, http=True, secure=True).folder)
+    try:
+        started = moot("up", "--detach", "--data", folder, cwd=home)
+        assert started.code == 0, started.err
+        yield partial(called, "deploy", "--json", "--data", folder)
+    finally:
+        moot("down", "--data", folder, cwd=home)
+
+
+def test_no_space_changes_unless_the_cluster_accepts_all(deploy: Deploy, tmp_path: Path) -> None:
+    def changed() -> list[str]:
+        return [name for name, row in deploy(cwd=tmp_path).json["spaces"].items() if row["changed"]]
+
+    hall, desks = tmp_path / "hall.py", tmp_path / "desks.py"
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "hall.py"\nspaces = ["desks.py"]\n')
+    save(hall, "Hall")
+    save(desks, "Desk", "Chair")
+    assert sorted(changed()) == ["chair", "desk", "hall"]
+    desks.write_text(desks.read_text().replace("+= 1", "+= 2"))
+    hall.write_text(hall.read_text().replace("def add", "def renamed"))
+    assert deploy(cwd=tmp_path).code == 4
+    save(hall, "Hall")
+    assert sorted(changed()) == ["chair", "desk"]
+
+
+@needs_node
+def test_a_failed_build_deploys_nothing(deploy: Deploy, tmp_path: Path) -> None:
+    (tmp_path / "package.json").write_text(json.dumps({"scripts": {"build": "exit 1"}}))
+    failed = deploy(cwd=tmp_path)
+    assert failed.code == 2
+    assert "npm run build failed" in failed.out + failed.err
+
+
+@needs_node
+@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+def test_two_guests_play_the_unchanged_party_template(deploy: Deploy, tmp_path: Path) -> None:
+    assert called("new", "my_game", "--template", "party", cwd=tmp_path).code == 0
+    npm = npm_in(tmp_path / "my_game")
+    npm("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
+    assert "4 passed" in npm("exec", "vitest", "run")  # the deployment checks the types
+    done = deploy("my_game", "--host", "game.localhost", cwd=tmp_path)
+    assert done.code == 0, done.out + done.err
+    asyncio.run(play(done.json["urls"][0], tmp_path))
+
+
+async def click(tab: Tab, label: str) -> None:
+    button = f"[...document.querySelectorAll('button:enabled')].find((each) => each.textContent.includes('{label}'))"
+    await tab.until(f"({button}.click(), true)")
+
+
+async def play(url: str, folder: Path) -> None:
+    """Two guests join a room, and see the same result of a round."""
+    async with browsing(url, folder / "ann", ready="true") as ann:
+        await click(ann, "New room")
+        code = await ann.until("document.querySelector('code').textContent")
+        async with browsing(url + code, folder / "ben", ready="true") as ben:
+            for tab, name in ((ann, "Ann"), (ben, "Ben")):
+                await tab.until(f"document.querySelector('[name=name]').value = '{name}'")
+                await click(tab, "Join")
+            await ann.until("document.querySelectorAll('li').length === 2")
+            await asyncio.gather(click(ben, "+"), start_and_grab(ann))
+            for tab in (ann, ben):
+                await tab.until("document.querySelector('.snacks small').textContent === 'Ann, Ben'")
+            assert ann.complaints + ben.complaints == []
+
+
+async def start_and_grab(tab: Tab) -> None:
+    await click(tab, "Start")
+    await click(tab, "+")
