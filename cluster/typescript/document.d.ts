@@ -437,9 +437,12 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
    * It is not stored, and handlers cannot read it. A document has at most one. `to` restricts who sees it.
    */
   presence<F extends Fields>(of: { value: RecordType<F>; to?: Policy<S> }): Presence<Wire<RecordType<F>>>;
-  /** Declares a handler that runs when a viewer connects or reconnects. */
+  /** Declares a handler that runs once for each connection, when a viewer starts to watch. `ctx.cause` names the connection. */
   connect(of: { run(doc: Values<S>, ctx: Ctx): Nothing }): Part<"connect">;
-  /** Declares a handler that runs when a principal's last connection closes. */
+  /**
+   * Declares a handler that runs once for each connection, when it ends. `ctx.cause` names the connection. Its principal may still
+   * have others, such as a second tab.
+   */
   disconnect(of: { run(doc: Values<S>, ctx: Ctx): Nothing }): Part<"disconnect">;
   /** Declares a GET route at a path relative to the document's URL, such as "/bids/{bidder}". See also `post`. */
   get<const P extends string, A extends Fields = Empty, R = never, W = R>(

@@ -6,6 +6,9 @@ export function read(field, key = "") {
   return json === "" ? undefined : JSON.parse(json);
 }
 
+/** The number of rows that a table had before this call. */
+export const storedSize = (field) => read("#", field);
+
 /** The name of the row with a key, for a type of tables. */
 export function nameOf({ key: field, row }, key) {
   const type = row.fields[field];
@@ -32,6 +35,7 @@ class Rows {
   /** Rows that were looked up, by name. They may be undefined. */
   #known = new Map();
   #all;
+  #size;
 
   constructor(field, type) {
     this.#field = field;
@@ -62,7 +66,7 @@ class Rows {
 
   has(key) { return this.get(key) !== undefined; }
 
-  get size() { return Object.keys(this.#rows()).length; }
+  get size() { return (this.#size ??= this.#all === undefined ? storedSize(this.#field) : Object.keys(this.#all).length); }
 
   entries() {
     const { key } = this.#type, all = this.#rows();

@@ -4,7 +4,7 @@
 // A handler may iterate over thousands of rows, so the work per row must stay small.
 
 import { newId } from "./call.js";
-import { nameOf, read, withoutOthers } from "./reading.js";
+import { nameOf, read, storedSize, withoutOthers } from "./reading.js";
 import { splice } from "./splice.js";
 import { copied, same, shown } from "./values.js";
 
@@ -73,6 +73,8 @@ class Table {
   /** By name, in their order. */
   #rows = new Map();
   #isWhole = false;
+  /** The number of rows. It is maintained only once the handler has used `size`, because that can cost `put` a read. */
+  #size;
 
   constructor(field, type) {
     this.#field = field;
@@ -117,6 +119,7 @@ class Table {
     const { key } = this.#type, name = key === undefined ? newId() : nameOf(this.#type, value?.[key]);
     const row = this.#rows.get(name) ?? new Place(this.#field, this.#type.row, name), isNew = row.now === undefined;
     row.store(value);
+    if (isNew && this.#size !== undefined && (this.#isWhole || this.#rows.has(name) || !this.#isStored(name))) this.#size++;
     if (isNew) this.#rows.delete(name); // it comes behind the others
     this.#rows.set(name, row);
     return key === undefined ? name : value[key];
@@ -126,14 +129,28 @@ class Table {
 
   #remove(row) {
     if (row.now === undefined) return false;
-    row.replaces ||= row.before !== undefined || read(this.#field, row.row) !== undefined; // it was put without a look
+    row.replaces ||= row.before !== undefined || this.#isStored(row.row); // it was put without a look
     row.now = row.before = undefined;
+    if (this.#size !== undefined) this.#size--;
     return true;
   }
 
   clear() { for (const row of this.#map((row) => row)) this.#remove(row); }
 
-  get size() { return this.#map(() => 1).length; }
+  get size() { return (this.#size ??= this.#isWhole ? this.#map(() => 1).length : this.#count()); }
+
+  /** Counts the rows without reading those that the handler has not used. */
+  #count() {
+    let size = storedSize(this.#field);
+    this.#rows.forEach((row, name) => {
+      if (row.now === undefined) size -= row.replaces ? 1 : 0;
+      else if (row.before === undefined && !row.replaces && !this.#isStored(name)) size++;
+    });
+    return size;
+  }
+
+  /** Whether the table had this row before the handler ran. For the host, "" means all rows. */
+  #isStored(name) { return (name === "" ? read(this.#field)?.[name] : read(this.#field, name)) !== undefined; }
 
   entries() {
     const { key } = this.#type;

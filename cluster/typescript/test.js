@@ -22,17 +22,28 @@ kit.stderr.on("data", (text) => {
 });
 kit.on("error", () => end("cannot find the moot executable: activate its virtual environment, or set the variable MOOT to its path"));
 kit.on("close", () => end(printed.trim() || "moot testkit has exited"));
-createInterface({ input: kit.stdout }).on("line", (line) => waiting.shift().resolve(JSON.parse(line)));
+createInterface({ input: kit.stdout }).on("line", (line) => {
+  waiting.shift().resolve(JSON.parse(line));
+  holdProcess();
+});
+
+/** Keeps this process alive only while it waits for an answer. The subprocess exits with it. */
+function holdProcess() {
+  for (const each of [kit, kit.stdin, kit.stdout, kit.stderr]) each[waiting.length > 0 ? "ref" : "unref"]();
+}
 
 function end(reason) {
   ended ??= new Error(reason);
   for (const { reject } of waiting.splice(0)) reject(ended);
 }
 
-const answer = () => new Promise((resolve, reject) => (ended ? reject(ended) : waiting.push({ resolve, reject })));
+const answer = () => new Promise((resolve, reject) => {
+  if (ended) throw ended;
+  waiting.push({ resolve, reject });
+  holdProcess();
+});
 
 await answer(); // it has built the document
-for (const each of [kit, kit.stdin, kit.stdout, kit.stderr]) each.unref(); // it ends with the tests
 
 async function ask(request) {
   const line = encoded({ ...request, args: jsonOf(request.args), value: jsonOf(request.value) });

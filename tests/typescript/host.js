@@ -52,6 +52,7 @@ export class Host {
     this.reads = [];
     const mootRead = (field, key) => {
       if (field === "" && key === "random") return RANDOM;
+      if (field === "#") return String(Object.keys(this.state[key]).length);
       this.reads.push(key ? `${field}/${key}` : field);
       return JSON.stringify(key ? this.state[field]?.[key] : this.state[field]) ?? "";
     };

@@ -24,6 +24,8 @@ READ_STEPS: Final = 16
 """The fixed cost of a read."""
 KEYS_STEPS_MAX: Final = 40_000
 """The step budget for computing a link's keys. The interpreter needs more steps than Python to collect them from a table."""
+SIZE: Final = "#"
+"""The pseudo-field that holds the number of rows of each table, since bundle format 4."""
 
 ASKED: Final[Mapping[tuple[str, str], Callable[[Command], str]]] = {
     ("", "random"): lambda ctx: random_digits(ctx._moot_invocation.seed),
@@ -63,6 +65,8 @@ class ProgramFunction(GuestFunction):
 
     def _read(self, document: Document, name: str, key: str) -> bytes:
         """Return the JSON of a field, one of its rows or entries, or a link's value. Raises Unreadable or Exhausted."""
+        if name == SIZE and METER.semantics >= 4 and isinstance(self.declared.fields.get(key), TableType):
+            return _size(document, key)
         kind = self.declared.fields.get(name)
         if kind is None:
             return _arrived(document, name, key)
@@ -93,6 +97,14 @@ class ProgramFunction(GuestFunction):
     def _is_row(self, path: object) -> bool:
         steps = path.split("/") if isinstance(path, str) else []
         return len(steps) == 3 and isinstance(self.declared.fields.get(steps[1]), TableType)
+
+
+def _size(document: Document, table: str) -> bytes:
+    """Return the number of rows in a table, as JSON."""
+    try:
+        return b"%d" % len(document._moot_root.get(table))
+    except AttributeError:  # unset during creation or an upgrade
+        return b"0"
 
 
 def _arrived(document: Document, name: str, key: str) -> bytes:

@@ -151,6 +151,7 @@ def test_a_read_gives_a_field_or_one_of_its_rows_or_entries(bank: Bank) -> None:
     [
         ("nothing", "", "there is no field 'nothing'"),
         ("-alarms", "", "there is no field '-alarms'"),
+        ("#", "paid", "there is no field '#'"),
         ("paid", "x", "int has no keyed entries"),
         ("notes", "x", "notes['x']"),
         ("accounts", "nobody", "accounts['nobody']"),
@@ -160,6 +161,14 @@ def test_what_the_state_cannot_have_fails_the_command(bank: Bank, field: str, ke
     outcome = bank.run("look", field=field, key=key)
     assert outcome.code is Code.FAILED
     assert told in outcome.error
+
+
+def test_the_size_of_a_table_is_readable_since_format_4(bank: Bank) -> None:
+    bank.run("open", cents=5)
+    assert look(bank, "#", "accounts") == "1"
+    older = BundleLoader().load(replace(bundle(), format=3).encode())
+    bank.instance = older.load(DocumentId("bank", "one"), bank.instance.dump())
+    assert "there is no field '#'" in bank.run("look", field="#", key="accounts").error
 
 
 def test_reads_cost_by_what_they_give_and_have_a_limit(bank: Bank) -> None:
