@@ -8,7 +8,7 @@ up to the worker.
 
 from datetime import timedelta
 
-from moot import Command, Document, Maybe, Principal, Record, Refused, field, on, read
+from moot import Command, Document, Maybe, Principal, Record, Refused, Text, field, on, read
 
 WITHIN = timedelta(minutes=5)
 LIFETIME = timedelta(days=30)
@@ -26,7 +26,7 @@ class Turn(Record):
     """One message in the conversation. `done` is false while a reply is being streamed."""
 
     who: Principal
-    text: str
+    text: Text  # viewers receive only the changed part of a Text, but the whole of a str
     done: bool = True
 
 
@@ -37,7 +37,7 @@ class Question(Record):
     prompt: str
 
 
-class Conversation(Document, version=1):
+class Conversation(Document, version=2):
     """One person's conversation with an assistant."""
 
     owner: Principal = field.public()
@@ -63,9 +63,9 @@ class Conversation(Document, version=1):
     def say(self, ctx: Command, text: str) -> str:
         if self.ask:
             raise Busy()
-        self.turns.append(Turn(ctx.sender, text))
+        self.turns.append(Turn(ctx.sender, Text(text)))
         self.reply += 1
-        self.turns.append(Turn(self.assistant, "", done=False))
+        self.turns.append(Turn(self.assistant, Text(), done=False))
         self.ask = ctx.ask(self.assistant, Question(self.reply, text), then=self.answered, within=WITHIN)
         ctx.after(LIFETIME, self.forget, id="forget")
         return self.ask
@@ -75,8 +75,9 @@ class Conversation(Document, version=1):
         """Write a chunk of the reply at offset `at`. A worker that restarts the reply overwrites the earlier text."""
         if ctx.sender != self.assistant or not self.ask or reply != self.reply:
             raise Stale()
-        turn = self.turns[-1]
-        turn.text = turn.text[:at] + text
+        written = self.turns[-1].text
+        at = min(at, len(written))
+        written.splice(at, len(written) - at, text)
 
     @on.message(allow=is_owner)
     def stop(self, ctx: Command) -> None:
@@ -92,8 +93,7 @@ class Conversation(Document, version=1):
     def end(self, text: str) -> None:
         turn = self.turns[-1]
         turn.done = True
-        if text:
-            turn.text = text
+        turn.text = Text(text or str(turn.text))  # a new Text drops the history of splices
         self.ask = ""
 
     @on.alarm

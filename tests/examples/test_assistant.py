@@ -97,6 +97,14 @@ def test_the_reply_grows_piece_by_piece_and_the_answer_completes_it(talk: Any) -
     assert talk.view("alice")["ask"] == ""
 
 
+def test_viewers_receive_only_the_new_chunk(talk: Any) -> None:
+    talk.answer("say", "alice", text="hello")
+    talk.answer("stream", "bot", reply=1, at=0, text="Good ")
+    viewer = talk.instance.projection(Principal.parse("alice@acme"))
+    patch = viewer.advance([talk.run("stream", "bot", reply=1, at=5, text="day").changes])
+    assert json.loads(patch) == [{"op": "splice", "path": "/turns/1/text", "at": 5, "delete": 0, "insert": "day"}]
+
+
 def test_nobody_else_writes_the_reply(talk: Any) -> None:
     talk.answer("say", "alice", text="hello")
     assert talk.run("stream", "alice", reply=1, at=0, text="x").code is Code.REFUSED
