@@ -76,6 +76,10 @@ def deploy(
     drop_fields: Annotated[
         bool, typer.Option("--drop-fields", help="Deploy even if documents lose the data in removed fields.")
     ] = False,
+    hosts: Annotated[
+        list[str] | None,
+        typer.Option("--host", help="Host name at whose root the public page is served. Can be repeated.", metavar="NAME"),
+    ] = None,
 ) -> Exit:
     """Deploy a document type, or a new version of one.
 
@@ -89,6 +93,8 @@ def deploy(
     Python code runs in the node processes with their privileges, so deploy only code that you trust. WebAssembly code runs in a
     sandbox, which is defense in depth and not a guaranteed boundary against a hostile author (see "Trust in document code" in
     docs/security.md).
+
+    A name given with --host stays with the space until you change its setting `hosts`. Only an operator can add a name.
 
     With --check, nothing is deployed: the histories of sample documents are replayed locally with the new code, and the
     differences are shown.
@@ -109,14 +115,16 @@ def deploy(
     with classes_as_typed(file):
         if check:
             return check_code(name, bundle, sample, force, cluster)
-        order = {"space": name, "bundle": bundle, "plan": chosen, "force": force}
+        order = {"space": name, "bundle": bundle, "plan": chosen, "force": force, "hosts": hosts or []}
         judged = _deploy(cluster, **order, drop_fields=drop_fields, check_only=True)
         agreed = _agreed(judged, drop_fields, force, was)
         answer = _deploy(cluster, **order, drop_fields=agreed)
     row = {**row_of(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
+    urls = [url for host in hosts or () for url in _urls(cluster, host.lower())]
     if wants_json():
-        print_json({**row, "warnings": list(judged.warnings)})
-    elif answer.changed:
+        print_json({**row, "warnings": list(judged.warnings), "urls": urls})
+        return Exit.DONE
+    if answer.changed:
         whom = "" if not chosen else f" for {plan}"
         say(styled(name, "bold") + f" runs {code_hash(bundle).hex()[:12]} now{whom} (deployment {row['deployments']})")
         if files.manifest and not is_typescript(file):
@@ -131,7 +139,19 @@ def deploy(
         deployed = cluster.ask("GetBundle", code_hash=answer.space.code_hash).bundle
         if format_of(deployed) != format_of(bundle):
             say("it keeps the semantics of the release that deployed it; increase its version to use the current ones", "dim")
+    for url in urls:
+        say(f"open     {url}")
     return Exit.DONE
+
+
+def _urls(cluster: Cluster, host: str) -> list[str]:
+    """Return the URLs of a host name at the first node. A secure local cluster also has one that needs no certificate."""
+    way = cluster.way
+    port = way.addresses[0].rpartition(":")[2]
+    if "token" not in way.proof(""):
+        return [f"http://{host}:{port}/"]
+    plain = [f"http://{host}:{node.http_port}/" for node in way.local.nodes if node.http_port] if way.local else []
+    return [*plain[:1], f"https://{host}:{port}/"]
 
 
 def _deploy(cluster: Cluster, **fields: Any) -> Any:

@@ -48,6 +48,7 @@ with `events.py` and writes it.
 | `http_health.py` | `/-/live` and `/-/ready` |
 | `http_metrics.py` | `/-/metrics` in a secure cluster |
 | `guard.py` | rejects cross-site and oversized HTTP requests |
+| `hosting.py` | maps the URLs at a space's host name to its page, files and documents |
 | `http.py` | converts HTTP requests to operations, and replies to responses |
 | `http_direct.py` | the fast path for common requests, without a task or ASGI |
 | `http_whole.py` | a fast parser for complete, common HTTP/1.1 requests |

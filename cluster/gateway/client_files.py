@@ -7,6 +7,7 @@ their source maps are served too, for the browser's debugger.
 Browsers revalidate the files on every load, unless the page pins a version with `?v=`.
 
 Browsers also request a favicon from every site. They get an empty response, because an error would show in the console.
+A space with a host name can have its own favicon.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class ClientFiles:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         path: str = scope.get("path", "")
-        if path == ICON:
+        if path == ICON and not self._site.hosted(scope["headers"]):
             await send_whole(send, 204, [(b"cache-control", b"public, max-age=86400")])
             return
         known = path.startswith(PREFIX) and scope.get("method") in ("GET", "HEAD") and path in files()

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.errors import ClusterError, InvalidRequest, Overloaded, PermissionDenied, TooLarge, Unavailable
-from cluster.gateway import audit
+from cluster.gateway import audit, hosting
 from cluster.gateway.http_errors import answer_to
 from cluster.http2.asgi import send_whole
 from cluster.http2.unfinished import NO_ADDRESS, Client, Unfinished
@@ -70,10 +70,13 @@ class Site:
     - With TLS, Origin only has to be one of `names`, because a proxy may send the node's name as Host while Origin names the
       proxy.
 
+    A host name that is assigned to a space is a separate site, even if it is also one of `names`.
+
     port: the server's port.
     names: with TLS, the host names and IP addresses by which clients reach the server. None means loopback without TLS.
     listed: other origins whose pages may use the cluster, such as "https://app.example".
     hosts: the names that count as loopback, for a server without TLS that also listens on other addresses.
+    space_at: returns the space to which a host name is assigned, or "".
     """
 
     def __init__(
@@ -83,7 +86,9 @@ class Site:
         listed: Collection[str] = (),
         *,
         hosts: Collection[str] = HOSTS,
+        space_at: Callable[[str], str] = lambda host: "",
     ) -> None:
+        self._space_at = space_at
         self._local = tuple(hosts)
         self._listed = frozenset(origin.lower().encode() for origin in listed)
         self._names = None if names is None else tuple(dict.fromkeys(name.lower().strip("[]") for name in names))
@@ -94,13 +99,31 @@ class Site:
         """Whether the server has TLS."""
         return self._names is not None
 
+    def hosted(self, headers: Headers) -> tuple[str, str] | None:
+        """The host name of a request and the space to which it is assigned, or None if it is not assigned."""
+        hosts = [value for name, value in headers if name == b"host"]
+        host = _name_in(hosts[0]) if len(hosts) == 1 else ""
+        space = self._space_at(host)
+        return (host, space) if space else None
+
+    def space_of(self, origin: bytes) -> str:
+        """The space to which the host name of an origin is assigned, or ""."""
+        return self._space_at(_name_in(origin.partition(b"://")[2]))
+
+    def serves(self, origin: bytes, headers: Headers, nodes: Iterable[str] = ()) -> bool:
+        """Whether the cluster serves this origin of a space's host name, judging by its scheme and port."""
+        scheme, _, host = origin.partition(b"://")
+        if self.is_secure:
+            return scheme == b"https"
+        return (b"host", host) in headers or self._is_of(nodes, b"%b://localhost:%b" % (scheme, host.partition(b":")[2]))
+
     def check_host(self, headers: Headers) -> None:
         """Raise PermissionDenied if the request is addressed to another host."""
         hosts = [value for name, value in headers if name == b"host"]
         if self._names is None:
-            if len(hosts) != 1 or not self._is_local(hosts[0]):
+            if len(hosts) != 1 or not (self._is_local(hosts[0]) or self.hosted(headers)):
                 raise PermissionDenied(f"invalid Host header: this server accepts only {' and '.join(self._local)}")
-        elif len(hosts) != 1 or _name_in(hosts[0]) not in self._names:
+        elif len(hosts) != 1 or not (_name_in(hosts[0]) in self._names or self.hosted(headers)):
             names = ", ".join(self._names)
             raise PermissionDenied(f"invalid Host header: this server accepts only these names: {names}", names=names)
 
@@ -110,17 +133,23 @@ class Site:
         Non-browser clients pass: they send no Origin or, like CloudEvents senders, a bare host name, which no browser does.
         """
         origins = [value for name, value in headers if name == b"origin" and not _HOST_ALONE.fullmatch(value)]
-        if not all(self._is_own(origin, headers) for origin in origins):
+        if not all(self._is_same_site(origin, headers) for origin in origins):
             why = "cross-site requests are not allowed"
             raise PermissionDenied(why) if self._names is None else PermissionDenied(why, names=", ".join(self._names))
 
     def is_open_to(self, headers: Headers, nodes: Iterable[str] = ()) -> bool:
         """Whether a request comes from a page of this cluster, from an allowed origin, or from a client that sends no Origin.
 
+        Pages at a space's host name do not count, because they may use only some spaces.
+
         nodes: the addresses of all nodes. A page whose own node has failed reconnects to another one.
         """
         origins = [value for name, value in headers if name == b"origin"]
-        return all(self._is_own(origin, headers) or origin in self._listed or self._is_of(nodes, origin) for origin in origins)
+        return all(
+            origin in self._listed
+            or (not self.space_of(origin) and (self._is_own(origin, headers) or self._is_of(nodes, origin)))
+            for origin in origins
+        )
 
     def is_listed(self, origin: bytes) -> bool:
         """Whether this is the origin of another site whose pages may use the cluster."""
@@ -129,6 +158,11 @@ class Site:
     def _is_local(self, host: bytes) -> bool:
         name, colon, port = host.decode("latin-1").lower().rpartition(":")
         return name in self._local and port.isdigit() if colon and not port.endswith("]") else port in self._local
+
+    def _is_same_site(self, origin: bytes, headers: Headers) -> bool:
+        if hosted := self.hosted(headers):
+            return self.space_of(origin) == hosted[1] and self.serves(origin, headers)
+        return not self.space_of(origin) and self._is_own(origin, headers)
 
     def _is_own(self, origin: bytes, headers: Headers) -> bool:
         if self._names is None:
@@ -287,6 +321,7 @@ class Guard:
             )
 
     def _check(self, scope: Scope) -> None:
+        """Raise ClusterError to reject a request. At a space's host name, confine its path to that space."""
         headers: list[tuple[bytes, bytes]] = scope["headers"]
         self.site.check_host(headers)
         self.site.check_origin(headers)
@@ -297,6 +332,8 @@ class Guard:
             kinds = [value.partition(b";")[0].strip().lower() for name, value in headers if name == b"content-type"]
             if kinds != [b"application/json"]:
                 raise InvalidRequest("the Content-Type must be application/json")
+        if hosted := self.site.hosted(headers):
+            hosting.route(scope, *hosted)
 
     async def _body(self, scope: Scope, receive: Receive, stranger: Client | None) -> bytes:
         most = self._rules.body_bytes_max

@@ -60,9 +60,11 @@ from cluster.errors import (
 )
 from cluster.gateway import audit
 from cluster.gateway.calls import Identity
+from cluster.gateway.client_files import ICON
 from cluster.gateway.codec import ShownFile, add_operation, find_operation, shown_blob
 from cluster.gateway.grpc_errors import FailedCall, internal_failure
 from cluster.gateway.guard import STRANGER, Receive, Rules, Scope, Send
+from cluster.gateway.hosting import HOSTED_FILE
 from cluster.gateway.http_errors import HIDDEN, NOT_FOUND, Answer, Headers, answer_to, error_answer
 from cluster.gateway.http_files import PATH as UPLOAD_PATH
 from cluster.gateway.http_files import Calls, HttpFiles, Outcome
@@ -229,6 +231,8 @@ class HttpEdge:
 
         A caller without a token may use only some spaces.
         """
+        if HOSTED_FILE in scope:
+            return False
         try:
             space, query, headers = _split_path(scope["raw_path"])[0], _query(scope["query_string"]), _headers(scope["headers"])
         except ClusterError:
@@ -276,6 +280,8 @@ class HttpEdge:
         if method == "POST" and path == TOKEN_PATH and isinstance(self._identity, TokenIdentity):
             token = self._identity.page_token(peer_name(scope.get("client")), _proof(headers), space)
             return _kept_by_nobody(token.encode(), b"text/plain; charset=utf-8")
+        if HOSTED_FILE in scope:
+            return (yield from self._hosted_file(scope, space, key, Request("GET", path or "/", query, _shown(headers))))
         if _is_file(method, path) and self._has_page(space):
             file: Outcome = yield _for_everybody(space, key, Request("GET", path or "/", query, _shown(headers)))
             if isinstance(file, Reply):
@@ -329,6 +335,18 @@ class HttpEdge:
         if operation.kind != _READ:
             return _response(outcome, headers, reads=False)
         return in_part(_response(outcome, headers, reads=True), headers if method == "GET" else {})
+
+    def _hosted_file(self, scope: Scope, space: str, key: str, request: Request) -> Steps:
+        """Serve a public file at a space's host name. A request for a missing file never reaches a document."""
+        headers = _headers(scope["headers"])
+        file: Outcome = (yield _for_everybody(space, key, request)) if self._has_page(space) else NOT_FOUND
+        if isinstance(file, Reply):
+            status, lines, body = _response(file, headers, reads=True)
+            lines.append((b"server-timing", b'moot-space;desc="%b"' % space.encode()))  # the page's URL does not name it
+            return in_part((status, lines, body), headers if scope["method"] == "GET" else {})
+        if scope[HOSTED_FILE] == ICON:
+            return 204, [(b"cache-control", b"no-store")], b""
+        return error_answer(file, headers.get("accept", ""))
 
     def _consent(self, asked: Operation, path: str, query: dict[str, str]) -> Steps:
         """Respond to the CloudEvents webhook handshake with whether the document accepts a POST at this path.

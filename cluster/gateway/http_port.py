@@ -18,6 +18,7 @@ from cluster.http2.asgi import Exchange
 if TYPE_CHECKING:
     from cluster.gateway.guard import App
     from cluster.gateway.http_server import HttpProtocols
+    from cluster.gateway.session import Dependencies
     from cluster.gateway.websocket_sessions import WebSocketConnection
 
 
@@ -77,18 +78,19 @@ class SharedPort:
 
     async def _loaded(self) -> HttpProtocols:
         if self._protocols is None:
-            protocols = await asyncio.to_thread(self._load, self._entrance.dependencies().has_page)
+            protocols = await asyncio.to_thread(self._load, self._entrance.dependencies())
             self._protocols = self._protocols or protocols
         return self._protocols
 
-    def _load(self, has_page: Callable[[str], bool]) -> HttpProtocols:
+    def _load(self, known: Dependencies) -> HttpProtocols:
         from cluster.gateway.guard import Site
         from cluster.gateway.http_metrics import MetricsPath
         from cluster.gateway.http_server import HttpProtocols
         from cluster.gateway.http_service import HttpService
 
         at = self._entrance
-        service = HttpService(at, Site(self._port, self._names, self._origins), has_page, self._allows, is_further=False)
+        site = Site(self._port, self._names, self._origins, space_at=known.space_at)
+        service = HttpService(at, site, known.has_page, self._allows, is_further=False)
         if self._metrics is not None and isinstance(at.identity, TokenIdentity):
             service.app = MetricsPath(service.app, self._metrics, at.identity, self._access)
         return HttpProtocols(service, lambda: at.backend.ready)

@@ -395,7 +395,8 @@ class HttpGateway(_OwnPort):
         return self._entrance.backend.streams
 
     def _settings(self, port: int) -> uvicorn.Config:
-        at, site = self._entrance, Site(port, listed=self._origins)
+        at = self._entrance
+        site = Site(port, listed=self._origins, space_at=at.dependencies().space_at)
         self._service = service = HttpService(at, site, at.dependencies().has_page, self._allows, is_further=True)
         return settings_of(Dated(service.app), min(CONNECTIONS_MAX, at.limits.connections_max), service.live, service.direct)
 

@@ -34,6 +34,7 @@ docs/authoring/browser.md in Moot's manual. `moot-client/document` and `moot-cli
 docs/authoring/typescript.md.
 """
 PLUGIN: Final = ("vite.js", "vite.d.ts")
+HOOKS: Final = ("react.js", "react.d.ts")
 DOCUMENT: Final = "document"
 """The package's subdirectory for the document library."""
 
@@ -49,7 +50,7 @@ def write_package(folder: Path) -> None:
 def package_files() -> dict[str, bytes]:
     """The contents of the package, by file name."""
     static = resources.files("cluster.gateway") / "static"
-    modules = [*(static / "moot").iterdir(), *(static / name for name in PLUGIN)]
+    modules = [*(static / "moot").iterdir(), *(static / name for name in (*PLUGIN, *HOOKS))]
     files = {file.name: file.read_bytes() for file in modules if file.is_file()}
     library = (file for file in resources.files("cluster.typescript").iterdir() if file.name.endswith((".js", ".d.ts")))
     files |= {f"{DOCUMENT}/{file.name}": file.read_bytes() for file in library}
@@ -63,12 +64,14 @@ def package_files() -> dict[str, bytes]:
         "exports": {
             ".": entry,
             "./vite": _entry("vite"),
+            "./react": _entry("react"),
             "./document": _entry(f"{DOCUMENT}/document"),
             "./test": _entry(f"{DOCUMENT}/test"),
         },
         "types": entry["types"],
         "files": sorted(files),
         "sideEffects": False,
+        "peerDependenciesMeta": {"react": {"optional": True}},
     }
     return {**files, "package.json": json.dumps(described, indent=2).encode() + b"\n", "README.md": README.encode()}
 

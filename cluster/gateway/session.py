@@ -68,6 +68,7 @@ class Dependencies:
     logins: the identity providers for logins from web pages.
     has_page: returns whether any code version of a space may have public files.
     leader_gateway: returns the address of the node that leads a space and key, or "" if that is this node or unknown.
+    space_at: returns the space to which a host name is assigned, or "".
     """
 
     cluster_id: str = ""
@@ -77,6 +78,7 @@ class Dependencies:
     logins: Sequence[LoginProvider] = ()
     has_page: Callable[[str], bool] = lambda space: False
     leader_gateway: Callable[[str, str], str] = lambda space, key: ""
+    space_at: Callable[[str], str] = lambda host: ""
 
 
 EVENT_OVERHEAD_BYTES: Final = 64

@@ -162,7 +162,7 @@ class WebSocketSessions:
         try:
             if not self._site.is_open_to(headers, self.dependencies().nodes):
                 connection.site = b" ".join([value for name, value in headers if name == b"origin"]).decode("latin-1")
-                self.spaces_open_to(connection.site)
+                self._check_site(connection.site, headers)
             if len(self.connections) > self.limits.sockets_max:
                 most = self.limits.sockets_max
                 raise Overloaded(
@@ -178,10 +178,20 @@ class WebSocketSessions:
         """Whether other nodes would reject this client, because they require TLS or do not know its page's origin."""
         return self._is_further and (isinstance(self.identity, TokenIdentity) or any(name == b"origin" for name, _ in headers))
 
+    def _check_site(self, site: str, headers: Headers) -> None:
+        """Raise PermissionDenied if an origin may use no space, or is another server at a space's host name."""
+        self.spaces_open_to(site)
+        origin, known = site.encode("latin-1"), self.dependencies()
+        space = self._site.space_of(origin)
+        if space and space not in known.sites.get(site, ()) and not self._site.serves(origin, headers, known.nodes):
+            raise PermissionDenied("this origin has the wrong scheme or port: add it to the space's setting http_origins")
+
     def spaces_open_to(self, site: str) -> frozenset[str]:
-        """The spaces whose owners allow pages from this origin. Raises PermissionDenied if there are none."""
-        spaces = self.dependencies().sites.get(site)
-        if spaces is None:
+        """The spaces that allow this origin or have its host name. Raises PermissionDenied if there are none."""
+        spaces = self.dependencies().sites.get(site, frozenset())
+        if hosted := self._site.space_of(site.encode("latin-1")):
+            spaces |= {hosted}
+        if not spaces:
             raise PermissionDenied("this origin is not allowed to connect: add it to the setting http_origins")
         return spaces
 

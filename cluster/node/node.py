@@ -378,6 +378,7 @@ class Node:
         self.transport.require_version(required_version(self.core.metadata.current))
         if self._security is not None:
             self._security.identity.learn()
+            self._security.host_certificates.serve(self.core.metadata.hosts)
 
     # -- building ----------------------------------------------------------------------------------------------------
 

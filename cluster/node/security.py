@@ -27,6 +27,7 @@ from cluster.node.issuer_keys import Decide, IssuerKeys
 from cluster.node.membership.bootstrap import Shown
 from cluster.node.membership.credentials import Credentials, read_newer
 from cluster.security.certificates import Certificate, Proof, certificate_fingerprint, expires_s, key_fingerprint
+from cluster.security.host_certificates import HostCertificates
 from cluster.security.issuers import IssuedTokens
 from cluster.security.router_credential import encode_token_keys, valid_until_s
 from cluster.security.sealing import Seal
@@ -54,7 +55,7 @@ class NodeSecurity:
     make_durable: persists this node's cluster metadata.
     key: the fingerprint of this node's key.
     proof, shown, seal: the peer authenticator, the credentials that the node presents when it registers, and the gossip cipher.
-    tls, identity, names, host: the gateway's security configuration.
+    tls, identity, names, host, host_certificates: the gateway's security configuration.
     issuer_keys: the refresher of issuer keys, which must be stopped with the node.
     admin: the security state for `AdminService`.
     """
@@ -105,14 +106,17 @@ class NodeSecurity:
         self.names = gateway_names(config)
         self._hosts = (*self.names, config.advertised_host)
         """Can include 0.0.0.0, which a single node may advertise and its own machine can connect to."""
-        self._own_tls = gateway_context(self._gateway_certificate(secrets))
+        self._own_tls = gateway_context(self._gateway_certificate(secrets, self._hosts))
+        self.host_certificates = HostCertificates(
+            self._own_tls, lambda names: self._gateway_certificate(self._credentials.secrets, names)
+        )
         self._certificate = certificate
         self.tls = self._own_tls if certificate is None else certificate.context_beside(self._own_tls)
         self.admin = Security(self._signer, b"", secrets=self)
         self._use(secrets)
 
-    def _gateway_certificate(self, secrets: Secrets) -> Certificate:
-        return secrets.sign_gateway(self._cluster_id.hex(), self._node, self._hosts, time.time())
+    def _gateway_certificate(self, secrets: Secrets, hosts: Iterable[str]) -> Certificate:
+        return secrets.sign_gateway(self._cluster_id.hex(), self._node, hosts, time.time())
 
     def _is_unaware(self) -> bool:
         """Whether this node holds secrets that replaced stolen ones, but its metadata does not include that rotation yet.
@@ -139,7 +143,8 @@ class NodeSecurity:
         credentials = replace(self._credentials, secrets=secrets)
         contexts = credentials.contexts(self._cluster_id, self._node)
         shown_unaware = credentials.shown(self._cluster_id, self._node)
-        show(self._gateway_certificate(secrets), self._own_tls)
+        show(self._gateway_certificate(secrets, self._hosts), self._own_tls)
+        self.host_certificates.discard()
         self._credentials, self.proof.contexts = credentials, contexts
         self._shown = Shown(contexts.dialling, self.key.hex(), secrets=secrets.number, is_node=self.proof.is_node)
         self._shown_unaware = shown_unaware

@@ -68,7 +68,7 @@ class SystemDocumentClient:
         self._core = core
         self._ask = ask
         self._entropy = entropy
-        self._sender = sender
+        self.sender = sender
 
     def on_behalf_of(self, caller: str) -> SystemDocumentClient:
         """Return a client whose messages are attributed to `caller`."""
@@ -96,7 +96,7 @@ class SystemDocumentClient:
     async def send(self, channel: str, payload: dict[str, Any]) -> dict[str, Any]:
         """Send a message with retries, and return the response. Raises ClusterError."""
         body = msgspec.json.encode(payload)
-        operation = Operation(1, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(self._sender), channel, body)
+        operation = Operation(1, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(self.sender), channel, body)
         reply = await send_until_answered(self._ask, operation, also_retry=UnknownDocument.reason, entropy=self._entropy)
         answer: dict[str, Any] = msgspec.json.decode(reply.payload)
         return answer

@@ -9,6 +9,7 @@ node by the fingerprint of its key, so a stolen certificate authority (CA) key i
 | `secrets.py` | the secrets that all nodes share, and the directory in which a node stores them |
 | `certificates.py` | issuing node and gateway certificates, and reading the identity in one |
 | `tls.py` | TLS contexts for the peer port and for clients |
+| `host_certificates.py` | certificates for the host names of spaces |
 | `invitation.py` | the join token for a new node |
 | `router_credential.py` | the reusable credential of routers |
 | `tokens.py` | signing and verifying user tokens |

@@ -2810,6 +2810,7 @@ class DeploySpaceRequest(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     PLAN_FIELD_NUMBER: _builtins.int
     DROP_FIELDS_FIELD_NUMBER: _builtins.int
+    HOSTS_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space to create or update."""
     bundle: _builtins.bytes
@@ -2832,6 +2833,12 @@ class DeploySpaceRequest(_message.Message):
     def plan(self) -> Global___DeploymentPlan:
         """The documents that receive the code. If unset, all documents do."""
 
+    @_builtins.property
+    def hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Host names at whose root the space's public page is served, in addition to its current ones. Only an operator can add a
+        name. The names are validated first, and assigned once the code is deployed. They do not affect `changed`.
+        """
+
     def __init__(
         self,
         *,
@@ -2843,10 +2850,11 @@ class DeploySpaceRequest(_message.Message):
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         plan: Global___DeploymentPlan | None = ...,
         drop_fields: _builtins.bool = ...,
+        hosts: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle", b"bundle", "check_only", b"check_only", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "plan", b"plan", "settings", b"settings", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle", b"bundle", "check_only", b"check_only", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "settings", b"settings", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

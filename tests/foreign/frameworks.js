@@ -31,6 +31,16 @@ await act(async () => {
 });
 react.push(button.children.join(""));
 
+const { useNow } = await import("./hooks.js");
+let time = 1;
+const Clock = () => String(useNow({ now: () => time }, 1));
+await act(async () => (shown = TestRenderer.create(React.createElement(Clock))));
+const clock = [shown.toJSON()];
+time = 2;
+while (shown.toJSON() === clock[0]) await act(() => new Promise(setImmediate));
+clock.push(shown.toJSON());
+await act(async () => shown.unmount());
+
 writeFileSync("svelte.js", compile(readFileSync("Clicks.svelte", "utf8"), { generate: "server" }).js.code);
 const { body } = render((await import("./svelte.js")).default);
-process.stdout.write(JSON.stringify({ react, svelte: /<button[^>]*>(.*?)<\/button>/.exec(body)[1] }), () => process.exit());
+process.stdout.write(JSON.stringify({ react, clock, svelte: /<button[^>]*>(.*?)<\/button>/.exec(body)[1] }), () => process.exit());

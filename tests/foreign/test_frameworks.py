@@ -28,6 +28,7 @@ async def test_the_components_of_the_manual_follow_a_document(tmp_path: Path) ->
     (tmp_path / "package.json").write_text('{"type": "module"}')
     (tmp_path / "node_modules").symlink_to(packages.MODULES)
     shutil.copy(Path(__file__).with_name("frameworks.js"), tmp_path)
+    shutil.copy(client.parent.with_name("react.js"), tmp_path / "hooks.js")
     async with serving(clicks(tmp_path)) as server:
         command = ["node", "--experimental-websocket", "--no-warnings", "frameworks.js"]
         process = await asyncio.create_subprocess_exec(
@@ -35,4 +36,4 @@ async def test_the_components_of_the_manual_follow_a_document(tmp_path: Path) ->
         )
         output, error = await asyncio.wait_for(process.communicate(), 60)
     assert process.returncode == 0, error.decode()
-    assert json.loads(output) == {"react": ["0", "1"], "svelte": "1"}
+    assert json.loads(output) == {"react": ["0", "1"], "clock": ["1", "2"], "svelte": "1"}

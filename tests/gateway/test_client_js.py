@@ -479,6 +479,10 @@ def test_a_clock_that_is_set_does_not_move_the_times_of_a_pages_sessions() -> No
     assert _told("set_clock.mjs") == [-1, 0], "the first one is older than what the gateway tells"
 
 
+def test_a_page_reads_the_clusters_clock_and_corrects_it_after_sleep() -> None:
+    assert _told("cluster_clock.mjs") == {"times": [5_000, 902_000, 902_000, 962_000], "connections": 2}
+
+
 def test_a_page_sends_no_frame_that_gateways_refuse_for_its_size() -> None:
     """The gateway ended the connection, and the page sent the same frame again, for ever."""
     told = _told("large_messages.mjs")

@@ -98,6 +98,7 @@ _SINCE_4 = {
     **dict.fromkeys(("CommandKind.PURGE", "DocumentCheckpoint.erased_ms"), "0.4.0: likewise"),
     **dict.fromkeys(("purge note", "SHARD_PURGED", "SnapshotEnd.floors"), "0.4.0: likewise; empty until the first purge"),
     **dict.fromkeys(("command delete_space", "ClusterMetadata.deleted_spaces", "*FindPurged*"), "0.4.0: likewise"),
+    **dict.fromkeys(("command hosts", "ClusterMetadata.hosts"), "0.4.0: only with log semantics 4"),
     "DocumentCheckpoint.created_epoch": "0.4.0: only with log semantics 4",
     "DocumentCheckpoint.healed": "0.4.0: left out until the document has run such a command",
     "Divergence.next_epoch": "0.4.0: older releases do not look at it, and raise no epoch",

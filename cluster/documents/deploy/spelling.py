@@ -17,6 +17,7 @@ _TYPESCRIPT: Final = (".ts", ".mts", ".tsx", ".js", ".mjs")
 _ADVICE: Final = (
     (r'\bwas=("\w+")', r".was(\1)"),
     (r"\bversion=(\d+)", r"`version: \1` in document()"),
+    (r'\boption page=("[^"]+")', r"option `page: \1` to document()"),
     (r"write a hook: @on\.upgrade\(since=(\d+)\)", r"write an upgrade(\1, { before, run })"),
     (r"set it in upgrades-(\d+)", r"name it in `before` of upgrade(\1), and set it there"),
     (r"an @on\.construct handler", "a construct() that sets it"),

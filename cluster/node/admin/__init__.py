@@ -22,6 +22,7 @@
 | `diagnostics.py` | collects a node's data for a support bundle |
 | `recent_work.py` | reports a node's recent load and sources of latency |
 | `settings.py` | reads and changes the settings of spaces |
+| `hosts.py` | changes the host names of spaces |
 | `account.py` | the document type that tracks a space's balance |
 | `documents.py` | reads the history of a document, and inspects, repairs, thaws, forks or erases it |
 | `transfer.py` | exports and imports the documents and files of a space |

@@ -8,15 +8,16 @@ from msgspec.structs import asdict
 from cluster.config import Choice
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest, InvalidSetting
-from cluster.node.admin import access, spaces
+from cluster.node.admin import access, hosts, spaces
 from cluster.node.admin.context import AdminContext, Row
 from cluster.shard.model.entries import SEMANTICS_MIN
 from cluster.shard.model.settings import NEWER, SETTINGS, given_settings, parse
 from cluster.shard.model.usage import ACCOUNTS
+from cluster.shard.system.hosts import AssignHosts
 from cluster.shard.system.program import CONFIGURE_CHANNEL
 
 CODE = "code"
-"""The one setting that only operators may change."""
+"""A setting that only operators may change."""
 LANGUAGES = Choice(("any", "wasm"))
 
 
@@ -24,6 +25,8 @@ async def configure_space(context: AdminContext, request: Row) -> Row:
     """AdminService.ConfigureSpace. Returns once the settings have reached all connected nodes."""
     if CODE in request["settings"]:
         return await _restrict_code(context, request)
+    if hosts.SETTING in request["settings"]:
+        return await _assign_hosts(context, request)
     metadata = context.core.metadata
     space = metadata.space(request["space"])
     given = {name: parse(name, value) for name, value in sorted(request["settings"].items())}
@@ -69,6 +72,19 @@ async def _restrict_code(context: AdminContext, request: Row) -> Row:
     return answer
 
 
+async def _assign_hosts(context: AdminContext, request: Row) -> Row:
+    """Replace the host names of a space."""
+    if len(request["settings"]) > 1:
+        raise InvalidRequest(f"{hosts.SETTING} must be changed separately, because only operators may change it")
+    await context.system_document.catch_up()  # stale metadata could make a change look redundant
+    space = context.core.metadata.space(request["space"])
+    wanted = AssignHosts(space.name, hosts.parse(request["settings"][hosts.SETTING]), reason=request["reason"])
+    changed = hosts.would_change(context, wanted)
+    if changed:
+        await spaces.wait_until_known(context, await hosts.commit(context, wanted))
+    return {"changed": changed}
+
+
 async def get_space_settings(context: AdminContext, request: Row) -> Row:
     """AdminService.GetSpaceSettings."""
     metadata = context.core.metadata
@@ -80,13 +96,14 @@ async def get_space_settings(context: AdminContext, request: Row) -> Row:
             for name, each in SETTINGS.items()
         ]
         + [
+            hosts.setting_row(context, request["space"]),
             {
                 "name": CODE,
                 "value": '"wasm"' if request["space"] in metadata.current.wasm_only else "",
                 "usual": "any",
                 "legal": str(LANGUAGES),
                 "about": "the languages allowed for new code; only operators of a secure cluster can change this",
-            }
+            },
         ],
         "changes": [asdict(change) for change in found.changes] if found is not None else [],
     }

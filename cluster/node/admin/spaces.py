@@ -19,6 +19,7 @@ from cluster.core.node_core import NodeCore
 from cluster.documents.declaration.policies import RESOLVING_SEMANTICS
 from cluster.documents.deploy.bundle import MANIFEST, Bundle, decode, format_of
 from cluster.documents.deploy.same_code import as_deployed
+from cluster.documents.deploy.spelling import spelt_for
 from cluster.documents.deploy.version_check import (
     author_file,
     check_successor,
@@ -34,6 +35,7 @@ from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
 from cluster.errors import ClusterError, InvalidBundle, InvalidRequest, Unavailable
 from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.node.admin import hosts
 from cluster.node.admin.context import AdminContext, Row, serving_replica
 from cluster.node.admin.leader_messages import (
     FIND_HELD,
@@ -51,6 +53,7 @@ from cluster.shard.model.settings import given_settings
 from cluster.shard.pending_handlers import pending
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.deletions import check_unused
+from cluster.shard.system.hosts import AssignHosts
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN
 from cluster.shard.system.program import bundle_hash
 from cluster.shard.system.spaces import version_stands
@@ -81,6 +84,11 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     bundle = await context.code.run_long(lambda: as_deployed(given, deployed, load))
     _check_releases(context, bundle)
     program = await context.code.run_long(lambda: load(bundle))
+    names = AssignHosts(name, hosts.normalized(request.get("hosts", ())), adds=True)
+    adds_hosts = bool(names.hosts) and hosts.would_change(context, names, format_of(bundle))
+    if names.hosts and not (isinstance(program, DocumentProgram) and program.declaration.routes.page):
+        option = spelt_for(author_file(program), 'option page="static/index.html"')
+        raise InvalidRequest(f"a host name serves the public page, but the code has none; add the {option}")
     told: Row = {"fields_dropped": [], "warnings": []}
     if before is not None and (before.code_hash != program.code_hash or before.walked[-1].plan != plan):
         told = await _compare(context, before, program, plan, request)
@@ -92,7 +100,8 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
         "expected": before.deployments if before is not None else 0,
     }
     answer = await _propose(context, message, bundle)
-    await wait_until_known(context, answer["version"], program.code_hash)  # `program` keeps it compiled on this node
+    version = await hosts.commit(context, names) if adds_hosts else answer["version"]
+    await wait_until_known(context, version, program.code_hash)  # `program` keeps it compiled on this node
     space = _space_row(context.core, metadata.space(name))
     return {"space": space, "changed": answer["changed"], **told}
 

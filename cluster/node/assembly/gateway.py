@@ -97,7 +97,14 @@ class _SessionSource:
         metadata, sites = self._core.metadata.current, self._core.metadata.settings.sites
         logins = providers(metadata.access, metadata.logins)
         return Dependencies(
-            self._core.cluster_id.hex(), told, self._addresses, sites, logins, self._pages.may_have, self._leader_gateway
+            self._core.cluster_id.hex(),
+            told,
+            self._addresses,
+            sites,
+            logins,
+            self._pages.may_have,
+            self._leader_gateway,
+            space_at=self._core.metadata.space_at,
         )
 
     def _leader_gateway(self, space: str, key: str) -> str:

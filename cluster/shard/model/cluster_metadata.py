@@ -87,6 +87,8 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
     """The lowest ID for a new shard. Lost replicas of the system shard may have assigned lower ones."""
     deleted_spaces: tuple[str, ...] = ()
     """Their names are never reused. See `shard/system/deletions.py`."""
+    hosts: tuple[tuple[str, str], ...] = ()
+    """Sorted pairs of a host name and the space that it serves. See `shard/system/hosts.py`."""
 
     @property
     def upgraded(self) -> bool:
@@ -124,7 +126,7 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
         """
         values = list(astuple(self))
         values[_SETTINGS] = tuple(each.encodable() for each in self.settings)
-        for unused in ((), 0, (), (), (), (), 0, (), (), (), NOTHING_HELD, 1, NO_ACCESS):
+        for unused in ((), (), 0, (), (), (), (), 0, (), (), (), NOTHING_HELD, 1, NO_ACCESS):
             if values[-1] != unused:
                 break
             values.pop()

@@ -43,6 +43,8 @@ class MetadataCache:
         """The commands that the last update isolated."""
         self.deleted: frozenset[str] = frozenset()
         """The deleted spaces. The object is replaced only when they change."""
+        self.hosts: dict[str, str] = {}
+        """The space of each assigned host name."""
         self._spaces: dict[str, Space] = {}
         self._isolated: dict[tuple[int, int], dict[int, Isolated]] = {}
         """Isolated commands by shard and log index, then by offset."""
@@ -69,6 +71,8 @@ class MetadataCache:
         if metadata.deleted_spaces != self.current.deleted_spaces:
             self.deleted = frozenset(metadata.deleted_spaces)
             self._usage.forget_spaces(self.deleted)
+        if metadata.hosts != self.current.hosts:
+            self.hosts = dict(metadata.hosts)
         self.current = metadata
         self._usage.decided(metadata.balances)
         self.settings.decided(metadata.settings)
@@ -117,6 +121,10 @@ class MetadataCache:
     def find_space(self, name: str) -> Space | None:
         """Return a deployed space, or None if it does not exist or is the system space."""
         return self._spaces.get(name)
+
+    def space_at(self, host: str) -> str:
+        """Return the space to which a host name is assigned, or an empty string."""
+        return self.hosts.get(host, "")
 
     def isolates(self, shard: int, index: int) -> bool:
         """Whether any command of this entry is isolated."""

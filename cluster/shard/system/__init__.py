@@ -13,5 +13,6 @@ travels in the deploy command, or in chunks before it, and every replica that ap
     recoveries     recovery of shards from quorum loss
     balances       prepaid quotas of spaces
     settings       per-space settings
+    hosts          host names of spaces
     held_alarms    release of the alarms and asks that are held after a restore
 """

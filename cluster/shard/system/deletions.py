@@ -57,6 +57,7 @@ def decide(request: DeleteSpace, now: ClusterMetadata, by: str, now_ms: int) -> 
         settings=tuple(each for each in now.settings if each.space != name),
         balances=tuple(each for each in now.balances if each.space != name),
         wasm_only=tuple(each for each in now.wasm_only if each != name),
+        hosts=tuple((host, space) for host, space in now.hosts if space != name),
         access=noted(access, Change(now_ms, by, f"deleted space {name}")) if access.secure else access,
         deleted_spaces=(*now.deleted_spaces, name),
     )

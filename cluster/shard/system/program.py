@@ -3,7 +3,7 @@
 Channels: construct(shard_map, nodes, replication_factor), deploy(space, bundle), part(part), deploy_parts(space, parts),
 rollback(space), retry(space), isolate(shard, index, offset, reason), place(shard, configured, replicas), split(shard, at),
 divided(...), node(do, ...), placement(...), recover(lost, ...), join(...), access(do, ...), release(per_second), fund(space,
-steps), configure(space, ...), delete_space(space) and require(protocol).
+steps), configure(space, ...), hosts(space, hosts), delete_space(space) and require(protocol).
 
 Its gate admits only principals of the authority `moot`. Gateways never authenticate a client as one of those.
 """
@@ -56,7 +56,7 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.entries import RULES
 from cluster.shard.model.program_cache import Bundles
-from cluster.shard.system import access, balances, deletions, held_alarms, nodes, recoveries, settings, spaces
+from cluster.shard.system import access, balances, deletions, held_alarms, hosts, nodes, recoveries, settings, spaces
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN, PARTS_MAX, DeployParts, Part
 from cluster.shard.system.spaces import SPACES_MAX, Deploy, Retry, Rollback
 from cluster.shardmap.hashing import HASH_SPACE
@@ -134,6 +134,7 @@ ACCESS_CHANNEL = "access"
 RELEASE_CHANNEL = "release"
 FUND_CHANNEL = "fund"
 CONFIGURE_CHANNEL = "configure"
+HOSTS_CHANNEL = "hosts"
 DELETE_SPACE_CHANNEL = "delete_space"
 REQUIRE_CHANNEL = "require"
 _CHANNELS: dict[str, Any] = {
@@ -155,6 +156,7 @@ _CHANNELS: dict[str, Any] = {
     RELEASE_CHANNEL: held_alarms.Release,
     FUND_CHANNEL: balances.Fund,
     CONFIGURE_CHANNEL: settings.Configure,
+    HOSTS_CHANNEL: hosts.AssignHosts,
     DELETE_SPACE_CHANNEL: deletions.DeleteSpace,
     REQUIRE_CHANNEL: Require,
 }
@@ -390,6 +392,10 @@ class SystemInstance(Instance):
             return {"version": version}
         if isinstance(request, settings.Configure):
             return self._configure(request, version, invocation)
+        if isinstance(request, hosts.AssignHosts):
+            self._space(request.space)
+            self.metadata = hosts.decide(request, now, caller_of(str(invocation.sender)), invocation.now_ms)
+            return {"version": self.metadata.version}
         if isinstance(request, deletions.DeleteSpace):
             self.metadata = deletions.decide(request, now, caller_of(str(invocation.sender)), invocation.now_ms)
             return {"version": self.metadata.version, "changed": self.metadata is not now}

@@ -25,6 +25,7 @@ const DIAL_MAX_MS = 2000;
 const RETURNING = 4001; // the code that says: this page comes back. With any other, what it had open ends at once
 const RENEWAL_MIN_MS = 1000; // some sources return the same token until it has almost expired
 const RENEWAL_MAX_MS = 1e9; // browsers take a longer pause for none
+const JUMP_MS = 1000; // if the device's two clocks drift further apart, it has slept or its time was set
 const LOGIN = "moot-login"; // login.js keeps there who has logged in
 const WRITTEN = "moot-written "; // with an address: written.js keeps there what was written before
 
@@ -55,6 +56,7 @@ const isKnown = () => isInTab(LOGIN) || (globalThis.document && told("moot-user"
  * A client that connects one page to the cluster and reconnects automatically.
  *
  * back: the gateway that briefly retains this page's watches after a lost connection.
+ * hostSpace: the space whose host name served this page, if any.
  * rung: the listeners to notify before the next animation frame.
  * written: messages from before a login that are still in the tab's storage.
  * begun: whether a gateway may have accepted an operation.
@@ -70,6 +72,7 @@ export class Client {
     this.token = token ?? (!this.as && isKnown() ? this.identify : undefined);
     this.status = "connecting";
     this.outdated = false;
+    this.hostSpace = globalThis.document && told("moot-space");
     this.principal = "";
     this.rung = new Set();
     this.listeners = new Set();
@@ -111,6 +114,14 @@ export class Client {
   get outbox() {
     return this.kept?.messages ?? NOTHING;
   }
+
+  /** Returns the cluster's time in Unix milliseconds. Until the first connection, this is the device's time. */
+  now = () => {
+    const { link } = this;
+    // The monotonic clock may stop during sleep. Resuming the session fetches the time again.
+    if (Math.abs(Date.now() - now() - link?.deviceStart) > JUMP_MS) queueMicrotask(() => this.lost(link));
+    return Math.floor(this.start + now());
+  };
 
   /** The number of unacknowledged writes. */
   get unsent() {
@@ -262,7 +273,7 @@ export class Client {
 
   /** A document runs this code. Its page came with the same, or is older. */
   runs(document, code) {
-    document.code ??= (`${document.space}/${document.key}` === ownName() && told("moot")) || code;
+    document.code ??= (!this.hostSpace && `${document.space}/${document.key}` === ownName() && told("moot")) || code;
     if (document.code === code || this.outdated) return;
     this.outdated = true;
     this.ring(this.listeners);
@@ -464,6 +475,7 @@ export class Client {
     }
     this.cluster = cluster;
     if (time) this.start = time - now();
+    link.deviceStart = Date.now() - now();
     this.gateways.learn(this.addresses(gateways));
     if (this.session.connected) Object.assign(this.session.limits, limits);
     else this.step({ type: "opened", limits });

@@ -362,7 +362,7 @@ const isOfNode = (client) => nodeOf(client).origin === location.origin;
 
 /** A token for the space of this page, if the node or a proxy before it knows who asks. */
 async function ofNode(client) {
-  const [, space, key] = location.pathname.split("/");
+  const [space, key] = client.hostSpace ? [client.hostSpace, location.hostname] : location.pathname.split("/").slice(1);
   if (!key || !isOfNode(client)) return;
   const response = await fetch(`/${space}/${key}/-token?if-known`, { method: "POST", redirect: "manual" }); // a proxy may want a login
   if (isBusy(response)) throw new Error(`the node returned HTTP ${response.status}`);

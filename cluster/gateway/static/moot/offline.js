@@ -43,7 +43,7 @@ async function keepPage(client, isNew = false) {
   if (new URL(client.gateways.given[0]).host !== location.host) return; // other sites have workers of their own
   try {
     const { serviceWorker } = navigator;
-    await serviceWorker.register(WORKER, { scope: "./" });
+    await serviceWorker.register(WORKER, { scope: client.hostSpace ? "/" : "./" });
     const { active } = await serviceWorker.ready;
     const files = performance.getEntriesByType("resource").map(({ name }) => name);
     if (isNew || !serviceWorker.controller) active.postMessage(files); // it has not seen them pass

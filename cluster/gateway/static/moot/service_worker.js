@@ -9,8 +9,10 @@ const PATIENCE_MS = 3000; // a network that takes longer may be none
 const UNREACHABLE = [502, 503, 504]; // a proxy is there, and no node behind it
 const REFUSED = [0, 401, 403, 404, 410]; // 0: leads to another page, such as that for logins
 
+/** Whether a path is a static file at a space's host name. Paths of documents have at least three segments. */
+const isHosted = (path) => self.registration.scope === `${location.origin}/` && /^\/((assets|static)\/.+|([^/]+\/)?[^/]+\.\w+)$/.test(path);
 /** The files of a document, and those of nodes for pages. */
-const isFile = ({ pathname }) => /^\/(-\/[\w-]+(\.min)?\.js|[^/]+\/[^/]+\/static\/.+)$/.test(pathname);
+const isFile = ({ pathname }) => /^\/(-\/[\w-]+(\.min)?\.js|[^/]+\/[^/]+\/static\/.+)$/.test(pathname) || isHosted(pathname);
 /** Whether somebody comes back from a login. The browser itself asks for that page, so that the node sees a link that is followed. */
 const isAnswer = ({ searchParams: said }) => said.has("state") && (said.has("code") || said.has("error"));
 

@@ -1,0 +1,130 @@
+"""Tests for spaces at their own host names: pages, files, client-side routes, and isolation from other spaces."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from cluster.documents.deploy.bundle import Bundle
+from cluster.gateway import Limits
+from cluster.gateway.http_direct import DirectAnswers
+from cluster.gateway.session import Dependencies
+from tests.gateway.http_serving import Browser, MemoryBackend
+from tests.gateway.live_serving import HELLO, session, socket
+from tests.gateway.secure import TRUSTING, serving_securely, token_of
+from tests.gateway.serving import serving
+from tests.gateway.test_http_secure import SecureBrowser
+from tests.gateway.test_websocket_sessions import asked
+
+SOURCE = """
+from moot import Document, anyone, read
+
+class Room(Document, page="static/index.html", on_missing="create"):
+    gate = anyone
+
+    @read.http("/score")
+    def score(self) -> str:
+        return "7"
+"""
+QUIZ = "quiz.example"
+HOSTS = {QUIZ: "quiz", "moot.example": "shop"}
+"""The second is also one of the gateway's own names."""
+
+
+def site(name: str, *files: str) -> Bundle:
+    static = {f"room/static/{file}": f"{name} {file}".encode() for file in ("index.html", "assets/app.js", *files)}
+    return Bundle("room", tuple(sorted({"room/__init__.py": SOURCE.encode(), **static}.items())))
+
+
+def backend() -> MemoryBackend:
+    made = MemoryBackend()
+    made.deploy("quiz", site("quiz", "favicon.ico"))
+    made.deploy("shop", site("shop"))
+    made.create("quiz", "a", "alice@staff")
+    return made
+
+
+def hosting(hosts: dict[str, str] = HOSTS, **more: Any) -> Dependencies:
+    return Dependencies(has_page=lambda space: True, space_at=lambda host: hosts.get(host, ""), **more)
+
+
+@pytest.fixture(params=["fast path", "ASGI"])
+async def browser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SecureBrowser]:
+    if request.param == "ASGI":
+        monkeypatch.setattr(DirectAnswers, "start", lambda *_: False)
+    async with serving_securely(backend(), dependencies=hosting) as caller:
+        yield SecureBrowser(caller.port)
+
+
+async def test_routes_get_the_page_and_missing_files_do_not(browser: SecureBrowser) -> None:
+    browser.who = ""
+    for path in ("/", "/room/AB/", "/quiz", "/quiz/AB", "/users/ann.lee", "/?as=ann&x=%ff", "//x", "/%ff"):
+        page = await browser.get(path, host="Quiz.example:443", accept="text/html")
+        assert (page.status, page.body) == (200, b"quiz index.html"), path
+        assert "default-src 'self'" in page.headers["content-security-policy"]
+    assert (await browser.get("/room", host=QUIZ, if_none_match=page.headers["etag"])).status == 304
+    for path in ("/assets/app.js", "/static/assets/app.js"):
+        assert (await browser.get(path, host=QUIZ)).body == b"quiz assets/app.js"
+    for path in ("/assets/old.js", "/room/logo.PNG", "/static/none", "/.well-known/none", "/-/none"):
+        assert (await browser.get(path, host=QUIZ, accept="text/html")).status == 404, path
+    assert (await browser.get("/model.glb", host=QUIZ)).status == 404
+    assert (await browser.get("/avatar", host=QUIZ, sec_fetch_dest="image")).status == 404
+    assert [(await browser.get("/favicon.ico", host=host)).status for host in HOSTS] == [200, 204]
+    assert (await browser.get("/-/moot.js", host=QUIZ)).status == 200
+    assert (await browser.get("/quiz/a/score", host=QUIZ)).status == 401
+
+
+async def test_a_host_name_serves_no_other_space(browser: SecureBrowser) -> None:
+    """Every request has a token for all spaces, as it does behind an authenticating proxy."""
+    assert (await browser.get("/quiz/a/score", host=QUIZ)).body == b"7"
+    assert (await browser.get("/quiz/a/-token", "POST", host=QUIZ, origin=f"https://{QUIZ}")).status == 200
+    for path in ("/shop/a/", "/%73hop/a/score", "/shop/a/-watch", "/shop/a/-aggregate/All"):
+        assert (await browser.get(path, host=QUIZ)).body == b"quiz index.html", path
+    for path in ("/shop/a/-token", "/shop/a/-upload", "/"):
+        assert (await browser.get(path, "POST", host=QUIZ)).status == 404, path
+    assert (await browser.get("/shop/a/static/assets/app.js", host=QUIZ)).status == 404
+    assert (await browser.get("/../../../shop/a/static/assets/app.js", host=QUIZ)).status == 400
+    for host, origin in (
+        (QUIZ, "https://localhost"),
+        (QUIZ, "https://moot.example"),
+        (QUIZ, f"http://{QUIZ}"),
+        ("localhost", f"https://{QUIZ}"),
+        ("localhost", "https://moot.example"),
+    ):
+        assert (await browser.get("/quiz/a/-token", "POST", host=host, origin=origin)).status == 403, (host, origin)
+
+
+async def test_a_plain_cluster_serves_only_assigned_names() -> None:
+    async with serving(backend(), dependencies=hosting) as caller:
+        browser = Browser(caller.port, MemoryBackend())
+        browser.who = ""
+        assert (await browser.get("/favicon.ico", {"host": QUIZ})).status == 200
+        assert (await browser.get("/", {"host": QUIZ, "origin": f"https://{QUIZ}"})).status == 200, "a proxy may add TLS"
+        assert (await browser.get("/", {"host": QUIZ, "origin": f"http://{QUIZ}:5173"})).status == 403
+        assert (await browser.get("/", {"host": f"www.{QUIZ}"})).status == 403
+
+
+async def test_sessions_use_only_the_space_of_their_page_and_those_that_allow_it() -> None:
+    hosts, other_node = dict(HOSTS), f"http://{QUIZ}:7499"
+    known = hosting(hosts, nodes=["127.0.0.1:7499"], sites={other_node: frozenset({"scores"})})
+    async with serving(dependencies=lambda: known, limits=Limits(ping_ms=200)) as caller:
+        async with socket(caller.port, first=HELLO, origin=f"http://{QUIZ}:5173") as page:
+            assert "wrong scheme or port" in (await page.refusal())["message"]
+        async with session(caller.port, origin=other_node) as page:
+            page.send(asked(1, read={}))
+            assert (await page.reply(1))["error"]["details"]["spaces"] == "quiz, scores"
+        async with session(caller.port, host=QUIZ, origin=f"http://{QUIZ}") as page:
+            hosts.clear()
+            assert (await page.refusal())["reason"] == "PERMISSION_DENIED"
+
+
+async def test_an_assigned_name_is_restricted_even_if_it_is_the_gateways_own() -> None:
+    first = HELLO | {"metadata": {"authorization": f"Bearer {token_of('alice@staff')}"}} | asked(1, read={})
+    async with (
+        serving_securely(dependencies=hosting) as caller,
+        socket(caller.port, first=first, tls=TRUSTING, origin="https://moot.example") as page,
+    ):
+        assert "opened" in await page.message()
+        assert (await page.reply(1))["error"]["details"]["spaces"] == "shop"
