@@ -16,6 +16,7 @@ Raft and apply:
     replicas.py         replicas have identical checkpoints at the same position
     erasures.py         erased data leaves no trace
     purges.py           purged documents leave no row, and their positions never repeat
+    endings.py          no document expires early
     files.py            durability and garbage collection of large files
     transfers.py        exports and imports keep every document and alarm exactly once
     old_history.py      a truncated history stays consistent

@@ -46,6 +46,7 @@ settings.py        settings of spaces
 clients.py         the client side of the session protocol
 letting_in.py      authentication
 tracing.py         request tracing
+endings.py         documents that expire or delete themselves
 transfers.py       exports and imports of spaces
 disasters.py       isolations, aborts and recoveries, in scripted disasters
 restores.py        restores, audits and retention, in scripted disasters
@@ -68,6 +69,7 @@ from chaos.mutants import (
     disasters,
     documents,
     elections,
+    endings,
     files,
     flows,
     following,
@@ -152,6 +154,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *clients.MUTANTS,
     *letting_in.MUTANTS,
     *tracing.MUTANTS,
+    *endings.MUTANTS,
     *transfers.MUTANTS,
     *disasters.MUTANTS,
     *restores.MUTANTS,

@@ -55,6 +55,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "connections": ("connections", "liveness"),
     "upgrades": (*_STATE, "upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "liveness"),
     "by_hand": (*_STATE, "by hand", "thaws", "erasures", "purges", "alarms", "watches", "liveness"),
+    "endings": ("endings",),
     "waiting": ("alarms", "asks", "time", "equal replicas", "divergence", "liveness"),
     "working": ("kiosks", "liveness"),
     "links": ("links", "liveness"),

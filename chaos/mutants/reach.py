@@ -17,6 +17,7 @@ from chaos.checkers import own_writes
 from chaos.sim import bounds, faults, remains
 from chaos.sim.batch import LARGE, ORDINARY, ROUTINES, SCRIPTED, Suite
 from chaos.sim.days import Story
+from chaos.sim.endings import has_endings
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
@@ -211,6 +212,7 @@ OPERATOR_EDITS = Reach("operator edits", lambda scenario: scenario.operator_edit
 TRANSFERS = Reach("transfers", lambda scenario: scenario.transfers)
 ERASURES = Reach("erasures", lambda scenario: scenario.erasures)
 PURGES = Reach("purges", has_purges)
+ENDINGS = Reach("endings", has_endings)
 RESTORED_ERASURES = Reach(
     "erasures, restores",
     lambda scenario: scenario.erasures and scenario.archive is not None and scenario.archive.restored,

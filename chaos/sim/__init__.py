@@ -59,6 +59,8 @@ Clients and operators:
     operator_edits.py       repairs and forks documents
     erasures.py             erases documents or their history
     purges.py               purges erased keys and deletes spaces
+    endings.py              lets documents expire and delete themselves
+    final_phase.py          what those two phases share
     uploading.py            clients that upload large files
     transfers.py            exports a space and imports it into another
     orders.py               operator requests with known expected responses

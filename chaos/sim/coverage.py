@@ -79,6 +79,7 @@ MARKS: dict[str, str] = {
     "feeds_told": "a feed delivered a document's change to a client",
     "erasures": "a document or its history was erased",
     "spaces_deleted": "erased keys were purged and reused, and then all spaces were deleted",
+    "documents_expired": "documents expired and deleted themselves while nodes crashed",
     "files_hung": "a large file was attached to a document",
     "files_copied": "a document with large files was copied",
     "files_restored": "a new cluster restored large files from the archive of a lost one",

@@ -5,14 +5,11 @@ This is the last phase of a run, because it destroys the documents that the othe
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-import msgspec
-
 from chaos.checkers.purges import check_pinned, check_reused, remains
-from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
+from chaos.sim.final_phase import FinalPhase
 from chaos.sim.randomness import Streams
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.model.usage import ACCOUNTS
@@ -27,7 +24,6 @@ SPACE: Final = "counter"
 KEYS: Final = ("purged0", "purged1", "purged2")
 KEPT_MS: Final = 3_000.0
 """How long tombstones are kept in this phase. It must outlast the retries of a call."""
-WITHIN_MS: Final = 60_000.0
 
 
 def has_purges(scenario: Scenario) -> bool:
@@ -36,20 +32,17 @@ def has_purges(scenario: Scenario) -> bool:
     return scenario.erasures and not restored and Streams(scenario.seed).named("purges/whether").random() < SHARE
 
 
-class Purges:
+class Purges(FinalPhase):
     """A simulated operator that erases and reuses keys, and then deletes every space."""
 
     def __init__(self, world: World) -> None:
-        self._world = world
-        self._source = world.streams.named("purges")
+        super().__init__(world, "purges", SPACE)
         self._pins = world.streams.named("purges/pins")
 
     def run(self) -> None:
         """Run the phase. Raises Violation."""
         world = self._world
-        kept = (world.consensus, world.commands, world.replicas, world.story)  # the story connects restarted nodes
-        for observers in world.observers.values():
-            observers[:] = [each for each in observers if each in kept]
+        self._detach_checkers()
         self._decide("require", {"protocol": 4})
         self._await(lambda: [f"{node.name} lags" for node in world.running() if node.core.metadata.semantics < 4])
         before = [self._ask(Kind.CREATE, key, b"{}") for key in KEYS]
@@ -73,26 +66,6 @@ class Purges:
         self._await(lambda: remains(world, [f"{space}\0" for space in spaces]))
         world.marks["spaces_deleted"] += 1
 
-    def _crash(self, within_ms: float) -> None:
-        """Crash one node soon, and restart it after a while."""
-        world, source = self._world, self._source
-        world.run_until(world.now_ms + source.uniform(0.0, within_ms))
-        node = source.choice(list(world.running()))
-        node.kill(source.random())
-        world.run_until(world.now_ms + source.uniform(0.0, KEPT_MS))
-        node.restart()
-
-    def _decide(self, channel: str, request: dict[str, object]) -> None:
-        replies: list[Reply] = []
-        self._world.operate(channel, Kind.SEND, msgspec.json.encode(request), replies.append)
-        self._succeeded(channel, replies)
-
-    def _ask(self, kind: Kind, key: str, payload: bytes) -> Reply:
-        replies: list[Reply] = []
-        operation = Operation(0, kind, SPACE, key, "eraser@sim", "", payload, self._source.randbytes(16))
-        UnaryCall(self._world, self._source, operation, replies.append).start()
-        return self._succeeded(f"{kind.name} of {key}", replies)
-
     def _send_pinned(self, key: str, epoch: int) -> Reply:
         replies: list[Reply] = []
         operation = Operation(0, Kind.SEND, SPACE, key, "eraser@sim", "add", b'{"amount":1}', self._pins.randbytes(16))
@@ -100,13 +73,3 @@ class Purges:
         UnaryCall(self._world, self._pins, operation, replies.append).start()
         self._await(lambda: [] if replies else [f"a message to {key} is unanswered"])
         return replies[0]
-
-    def _succeeded(self, what: str, replies: list[Reply]) -> Reply:
-        self._world.run_until(self._world.now_ms + WITHIN_MS, lambda: bool(replies), 1.0)
-        if not replies or replies[0].failure is not None:
-            raise Violation("purges", f"{what} did not succeed: {replies}")
-        return replies[0]
-
-    def _await(self, pending: Callable[[], list[str]]) -> None:
-        if not self._world.run_until(self._world.now_ms + WITHIN_MS, lambda: not pending(), 500.0):
-            raise Violation("purges", f"after {WITHIN_MS:.0f} ms, {pending()[0]}")

@@ -46,6 +46,7 @@ from chaos.sim.connection_flood import flood_connections
 from chaos.sim.disasters import traffic
 from chaos.sim.disasters.run import run_disasters
 from chaos.sim.disasters.world import DisasterWorld
+from chaos.sim.endings import Endings, has_endings
 from chaos.sim.faults import SAFETY_MS, NoRoom
 from chaos.sim.faulty_leader import SICK_SHARD, LeaderFault, begin_leader_fault, end_leader_fault
 from chaos.sim.filled_disks import elect_on_full_disks
@@ -287,6 +288,8 @@ def _run_phases(world: World) -> float:
         observer.finished()
     if scenario.archive is not None and scenario.archive.restored:
         restore_archive(world)
+    if has_endings(scenario):
+        Endings(world).run()
     if has_purges(scenario):
         Purges(world).run()
     return healed_ms

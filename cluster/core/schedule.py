@@ -176,7 +176,7 @@ class Schedule:
     def _told_of_leaving(self, shard: ShardId, replica: ShardReplica) -> None:
         if replica.fanout.unserved:
             self.to_apply[shard] = None
-        if replica.request_tracker.has_connection_news:
+        if replica.request_tracker.has_connection_news or replica.fanout.visited:
             self.ready[shard] = None
 
     def forget(self, shard: ShardId) -> None:

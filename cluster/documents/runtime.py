@@ -239,6 +239,7 @@ class Outcome(Struct, gc=False):
     clients and is not part of the hash chain.
     error_id: the ID of that error.
     emitted: the events of a command that ended in OK, or None. They are neither stored nor part of the hash chain.
+    deletes: whether the document ends with this command, because its handler called `ctx.delete` or because it expired.
     """
 
     code: Code
@@ -250,6 +251,7 @@ class Outcome(Struct, gc=False):
     error: str = ""
     emitted: list[Emission] | None = None
     error_id: str = ""
+    deletes: bool = False
 
 
 @dataclass(slots=True, frozen=True)
@@ -728,6 +730,15 @@ class Instance(Protocol):
     def reads_aborted(self) -> int:
         """A counter of aborted reads. After an abort, a view may omit data that another view at the same position has."""
         return 0
+
+    @property
+    def delete_after_ms(self) -> int:
+        """The idle time after which the document expires, or 0 if it never does. Constant."""
+        return 0
+
+    def expire(self, invocation: Invocation) -> Outcome:
+        """Return the outcome of the document's expiry. No author code runs."""
+        raise AssertionError("the document never expires")
 
     def run(self, invocation: Invocation) -> Outcome:
         """Execute a message or the construction atomically. The outcome is DENIED if the gate denies the sender.

@@ -96,7 +96,7 @@ def _newest_drop(exported: dict[str, Any], replay: Replay, present: DocumentProg
     code = replay.live.code_hash.hex() if replay.live.program is not None else ""
     found = None
     for place, row in enumerate(exported["commands"]):
-        if row["kind"] == "delete" and row["code"] == Code.OK.name:
+        if row["kind"] in ("create", "fork", "import") and row["code"] == Code.OK.name:  # any earlier document was deleted
             code, found = "", None
         if row["code"] != Code.OK.name or row["kind"] not in ("create", "upgrade", "thaw", "fork", "import"):
             continue

@@ -239,12 +239,14 @@ class _Run:
             self._join(last)
         old = self._run_old(past)
         new = None if payload is None else self._run_new(past, payload, at)
-        if kind is CommandKind.DELETE and old.code is Code.OK:
+        if old.deletes or (kind is CommandKind.DELETE and old.code is Code.OK):
             self._deleted = True
         if new is None:
             return
         self.found.note(at, "outcome", where, old.code.name, new.code.name, new.error)
         self._apart |= old.code is not new.code
+        if old.code is new.code:
+            self.found.note(at, "effect", where, *["deletes" if each.deletes else "does not delete" for each in (old, new)])
         if old.code is new.code and old.code in (Code.OK, Code.REFUSED):
             self.found.note(at, "answer", where, old.answer.decode(), new.answer.decode())
         before = self.found.steps.get(where, (0, 0))

@@ -62,7 +62,10 @@ class WhatIf(Replay):
             now_ms = max(due.due_ms, row["time_ms"])
             who, place = Principal.parse(TIME_PRINCIPAL), (self.live.index, self.live.epoch)
             rings = Invocation(due.channel, due.payload, who, now_ms, seed, *place)
-            yield instance, instance.fire(rings)
+            outcome = instance.fire(rings)
+            if outcome.deletes:
+                self.live.instance = None
+            yield instance, outcome
 
     def _own(self, instance: Instance, logged: Instance | None, until_ms: int) -> Due | None:
         """Return the first item that is due only in this history. For items due in both, the log determines when they run."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -86,13 +87,28 @@ class Proposer:
 
     def purge_erased(self, before_ms: int) -> Job:
         """Purge the tombstones of the documents that were erased by this time. Those in use are left for the next job."""
+        return self._purge_tombstones(self._replica.cache.records.erased, before_ms)
+
+    def purge_ended(self, time_ms: float, kept_ms_min: float) -> Job:
+        """Purge the tombstones of documents that deleted themselves or expired, once their history's retention has passed."""
+        cache, space = self._replica.cache, ""
+        while self._leads and (space := cache.records.next_ended_space(cache.generation, space)):
+            before_ms = time_ms - max(kept_ms_min, self._replica.metadata.settings.kept_ms(space))
+            if before_ms > 0:
+                yield from self._purge_tombstones(partial(cache.records.ended, space), int(before_ms))
+            yield 0.0
+
+    def _purge_tombstones(self, index: Callable[[int, bytes, int, int], list[bytes]], before_ms: int) -> Job:
         cache, after = self._replica.cache, b""
-        while self._leads and (names := cache.records.erased(cache.generation, after, before_ms, AT_ONCE)):
+        while self._leads and (names := index(cache.generation, after, before_ms, AT_ONCE)):
             in_flight, doomed, size = self._in_flight(), {}, 0
             for name in names:
-                after, (erased_ms, document) = name, keys.due_of(name)
+                after, (since_ms, document) = name, keys.due_of(name)
                 body = None if document in in_flight or document in cache.held else cache.record(document)
-                if body is not None and (record := decode_record(body)).erased_ms == erased_ms:
+                if body is None:
+                    continue
+                record = decode_record(body)
+                if since_ms in (record.erased_ms, record.ended_ms) and not record.parting:
                     doomed[document] = record
                     size += len(body)
                 if size >= BYTES_AT_ONCE:

@@ -354,8 +354,9 @@ class ShardReplica:
     @property
     def needs_housekeeping(self) -> bool:
         """Whether the next housekeeping pass has work even if nothing changes before then."""
-        upgrades = self.cache.totals is not None and self.cache.totals.outdated
-        return bool(self.cache.unsaved or self.cache.parked or self.incomplete or self.health.stalled or upgrades)
+        cache = self.cache
+        upgrades = cache.totals is not None and cache.totals.outdated
+        return bool(cache.unsaved or cache.ended or cache.parked or self.incomplete or self.health.stalled or upgrades)
 
     @property
     def incomplete(self) -> bool:

@@ -675,7 +675,8 @@ class RequestTracker:
 
     def _new_leader_tasks(self) -> LeaderTasks:
         cache = self._batcher.cache
-        return LeaderTasks(cache, self._replica.raft.term, Alarms(cache, self._shared.metadata, self._shared.usage))
+        alarms = Alarms(cache, self._shared.metadata, self._shared.usage, self._fanout)
+        return LeaderTasks(cache, self._replica.raft.term, alarms)
 
     def _note(self, live: LiveDocument, leader_tasks: LeaderTasks, turn: ReadyBuilder) -> None:
         """Schedule any background work for a document that was used or changed."""

@@ -27,6 +27,9 @@ assert _COUNT.size == keys.HISTORY_COUNT_BYTES
 ONE_BY_ONE_BYTES = 256 * 1024
 """Up to this many bytes of a history are deleted row by row, because range deletions slow down reads."""
 
+SHORT_ROWS = 32
+"""The most rows that `delete_written` deletes one by one. It is called for many documents at once."""
+
 
 @dataclass(frozen=True, slots=True)
 class StoredCommands:
@@ -231,6 +234,17 @@ class HistoryStore:
         """Delete a document's whole history."""
         prefix = keys.history_document(self._shard, document)
         batch.delete_range(_HISTORY, prefix, keys.after_prefix(prefix))
+
+    def delete_written(self, batch: Batch, document: DocumentId) -> None:
+        """Like `delete`, for a history with no rows in `batch`. A short one then needs no range deletion."""
+        prefix = keys.history_document(self._shard, document)
+        size = 0
+        for count, (key, value) in enumerate(self._engine.scan(_HISTORY, prefix, keys.after_prefix(prefix))):
+            size += len(value)
+            if count == SHORT_ROWS or size > ONE_BY_ONE_BYTES:
+                self.delete(batch, document)
+                return
+            batch.delete(_HISTORY, key)
 
     def delete_epoch(self, batch: Batch, document: DocumentId, epoch: int) -> None:
         """Delete one epoch of a document's history."""

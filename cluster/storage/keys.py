@@ -31,6 +31,8 @@ Integers are big-endian and unsigned, so keys sort numerically. A zero byte term
              shard:u32 generation:u32 0x09 space 0x00 key   empty: the document is frozen until an operator repairs it
              shard:u32 generation:u32 0x0a erased_ms:u64 space 0x00 key
                                                             empty: the tombstone of an erased document awaits its purge
+             shard:u32 generation:u32 0x0b space 0x00 ended_ms:u64 space 0x00 key
+                                                            empty: the tombstone of an ended document awaits its purge
 
 A shard ID with its highest bit set is not a real shard. Its keys hold a reserve replica that was set aside (`aside`).
 
@@ -258,6 +260,14 @@ def waits_repair(shard: ShardId, generation: int) -> bytes:
 def waits_erased(shard: ShardId, generation: int) -> bytes:
     """Return the WAITS prefix of the index of tombstones by erasure time. The `due_name` follows it."""
     return _SHARD_PAIR_KIND.pack(shard, generation, 10)
+
+
+def waits_ended(shard: ShardId, generation: int, space: str = "") -> bytes:
+    """Return the WAITS prefix of the tombstones of ended documents in a space, or in all if `space` is empty.
+
+    Each space has its own time order, because it has its own retention. The `due_name` follows the prefix of a space.
+    """
+    return _SHARD_PAIR_KIND.pack(shard, generation, 11) + (space.encode() + b"\0" if space else b"")
 
 
 def waits_woken(shard: ShardId, generation: int) -> bytes:

@@ -52,7 +52,7 @@ _KINDS = (
 class Waiting(NamedTuple):
     """A document's pending work and file references, which are indexed so that they can be found without loading the document.
 
-    due_ms: the earliest due time of an alarm or ask, in Unix milliseconds.
+    due_ms: the earliest due time of an alarm, an ask or its expiry, in Unix milliseconds.
     asked: the principals for which the document has open asks, sorted.
     connected: whether it has connections, which must eventually be closed.
     woken: whether its links stay active while the document is not in memory.
@@ -60,6 +60,7 @@ class Waiting(NamedTuple):
     files: the hash and size of each large file that it references, sorted.
     repair: whether it is frozen until an operator repairs it.
     erased_ms: when it was erased, if its tombstone awaits a purge, and otherwise 0.
+    ended_ms: likewise, when it deleted itself or expired.
     """
 
     due_ms: int | None = None
@@ -70,6 +71,7 @@ class Waiting(NamedTuple):
     files: tuple[tuple[str, int], ...] = ()
     repair: bool = False
     erased_ms: int = 0
+    ended_ms: int = 0
 
 
 NOT_WAITING = Waiting()
@@ -206,6 +208,10 @@ class RecordStore:
             for erased_ms in filter(None, (old.erased_ms, new.erased_ms)):
                 erased = keys.waits_erased(shard, generation) + keys.due_name(erased_ms, document)
                 _set_empty(batch, erased, present=erased_ms == new.erased_ms)
+        if old.ended_ms != new.ended_ms:
+            for ended_ms in filter(None, (old.ended_ms, new.ended_ms)):
+                ended = keys.waits_ended(shard, generation, document.space) + keys.due_name(ended_ms, document)
+                _set_empty(batch, ended, present=ended_ms == new.ended_ms)
         if old.files != new.files:
             now_named = set(new.files)
             for hash, size in now_named.symmetric_difference(old.files):
@@ -269,6 +275,19 @@ class RecordStore:
     def erased(self, generation: int, after: bytes, until_ms: int, limit: int) -> list[bytes]:
         """Like `due`, for the tombstones of documents that were erased by `until_ms`."""
         return self._timed(keys.waits_erased(self._shard, generation), after, until_ms, limit)
+
+    def ended(self, space: str, generation: int, after: bytes, until_ms: int, limit: int) -> list[bytes]:
+        """Like `due`, for the tombstones of a space's documents that ended by `until_ms`."""
+        return self._timed(keys.waits_ended(self._shard, generation, space), after, until_ms, limit)
+
+    def next_ended_space(self, generation: int, after: str) -> str:
+        """Return the next space that has tombstones of ended documents, or "" at the end. Raises StorageDamaged."""
+        prefix = keys.waits_ended(self._shard, generation)
+        start = keys.after_prefix(keys.waits_ended(self._shard, generation, after)) if after else prefix
+        for key, value in self._engine.scan(_WAITS, start, keys.after_prefix(prefix), limit=1):
+            keys.unseal(_WAITS, key, value)
+            return key[len(prefix) :].partition(b"\0")[0].decode()
+        return ""
 
     def _timed(self, prefix: bytes, after: bytes, until_ms: int, limit: int) -> list[bytes]:
         start = prefix + after + b"\0" if after else prefix

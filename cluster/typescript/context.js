@@ -61,6 +61,7 @@ export function contextOf(names) {
       const name = nameOf(event, "event"), to = typeof event.to === "function" ? { to: policyName("hears", name) } : {};
       tell({ do: "emit", event: name, fields: written(event.fields, fields), ...to });
     },
+    delete: () => tell({ do: "delete" }),
     random: below,
     shuffled(items) {
       const all = Array.from(items);

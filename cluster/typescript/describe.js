@@ -53,6 +53,9 @@ export class Description {
     this.parts.set("", this.document);
     this.manifest.gate = gate?.anyone ? "anyone" : this.#condition(gate, this.document, ["self", state], ["who"]);
     if (listing) this.manifest.listing = listing.anyone ? "anyone" : this.#condition(listing, this.document, ["who"]);
+    const { deleteAfter } = this.document;
+    if (Number.isFinite(deleteAfter) && deleteAfter >= 10_000) this.manifest.delete_after = Math.ceil(deleteAfter);
+    else if (deleteAfter !== undefined) refuse(this.document, "deleteAfter must be a number of milliseconds, at least seconds(10)");
     for (const [name, type] of Object.entries(state)) {
       this.#noteRecords(type);
       const given = typed(type), field = typeof given === "string" ? { type: given } : given;

@@ -229,6 +229,11 @@ export interface Ctx {
   ask(who: Principal, request: unknown, then: Answer<any>, within: number): void;
   /** Emits an ephemeral event to the document's current viewers. */
   emit<F extends Fields>(event: Event<F>, ...fields: {} extends F ? [fields?: Empty] : [fields: Values<F>]): void;
+  /**
+   * Deletes the document when this command succeeds. The sender receives the result, and sent messages are still delivered. Watches
+   * end without this command's writes and events. Not available in `construct` and `upgrade`.
+   */
+  delete(): void;
   /** Returns a uniformly distributed integer from 0 to `stop` - 1. */
   random(stop: number): number;
   /** Returns a new array with the items in uniformly random order. */
@@ -507,6 +512,8 @@ export declare function document<
   onMissing?: "refuse" | "create";
   /** The policy that decides who may list the documents of the space. */
   listing?: Anyone | ((who: Principal) => boolean);
+  /** Deletes a document once it has had no messages or viewers for this many milliseconds, such as `hours(1)`. At least 10 seconds. */
+  deleteAfter?: number;
 }): Document<S, V, T>;
 
 /**

@@ -244,6 +244,10 @@ class _CommandKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_CommandKi
     """
     COMMAND_KIND_IMPORT: _CommandKind.ValueType  # 18
     """The document was created by an import. The payload contains its state."""
+    COMMAND_KIND_RENEW: _CommandKind.ValueType  # 19
+    """The idle period of a document with `delete_after` restarted. The payload states whether the document has viewers."""
+    COMMAND_KIND_EXPIRE: _CommandKind.ValueType  # 20
+    """The document was deleted because it had been idle for its `delete_after`."""
 
 class CommandKind(_CommandKind, metaclass=_CommandKindEnumTypeWrapper):
     """The kind of a command in a document's history."""
@@ -290,6 +294,10 @@ replica diverged.
 """
 COMMAND_KIND_IMPORT: CommandKind.ValueType  # 18
 """The document was created by an import. The payload contains its state."""
+COMMAND_KIND_RENEW: CommandKind.ValueType  # 19
+"""The idle period of a document with `delete_after` restarted. The payload states whether the document has viewers."""
+COMMAND_KIND_EXPIRE: CommandKind.ValueType  # 20
+"""The document was deleted because it had been idle for its `delete_after`."""
 Global___CommandKind: _TypeAlias = CommandKind  # noqa: Y015
 
 class _Remedy:

@@ -14,7 +14,7 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.in_typescript import IN_TYPESCRIPT
 from cluster.documents.handlers.links import KEYS_MAX
 from cluster.documents.http.requests import BadRequest
-from cluster.errors import HandlerFailed, InvalidBundle, InvalidPayload, PermissionDenied
+from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, InvalidPayload, PermissionDenied
 from cluster.simulate.importing import load
 from cluster.typescript.building import SCRIPT, build
 from tests.typescript.project import DOCUMENTS, needs_node, project, with_packages
@@ -41,6 +41,23 @@ def test_documents_run_in_a_cluster_as_they_were_written(installed: Path) -> Non
         bob.bid(cents=900)
     assert type(refused.value).__name__ == "Closed"
     assert auction.replay().equal
+
+
+def test_a_document_deletes_itself_or_expires(installed: Path) -> None:
+    text = """
+        import { anyone, document, hours, int } from "moot-client/document";
+        export const room = document({ gate: anyone, state: {}, deleteAfter: hours(1) });
+        export const finish = room.message({ returns: int, run(doc, ctx) { ctx.delete(); return 7; } });
+    """
+    room = load(project(installed, "ending", text)).simulate()
+    ann = room.visitor("ann@acme")
+    assert ann.finish() == 7
+    ann.create()
+    room.advance(timedelta(minutes=59))
+    assert ann.view() == {}
+    room.advance(timedelta(minutes=1))
+    with pytest.raises(DocumentDeleted):
+        ann.view()
 
 
 def test_every_kind_of_part_and_value_passes_through_the_node(installed: Path) -> None:

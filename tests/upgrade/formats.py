@@ -93,6 +93,8 @@ _SINCE_4 = {
     **dict.fromkeys(("Kind.EXPORT", "export page"), "0.4.0: requested only while all nodes know it"),
     "Entry.causes": "0.4.0: only a restore reads it, and reports that it cannot verify the entries of an older leader",
     **dict.fromkeys(("Operation.cause", "Reply.cause", "Delta.cause"), "0.4.0: the cause from an older node is unknown"),
+    **dict.fromkeys(("CommandKind.RENEW", "CommandKind.EXPIRE", "renew order"), "0.4.0: only for code of bundle format 4"),
+    **dict.fromkeys(("DocumentCheckpoint.lifetime", "DocumentCheckpoint.ended_ms"), "0.4.0: likewise; left out otherwise"),
     "CommandKind.HEAL": "0.4.0: only in entries of semantics 4, which older releases refuse",
     "heal order": "0.4.0: likewise",
     **dict.fromkeys(("CommandKind.PURGE", "DocumentCheckpoint.erased_ms"), "0.4.0: likewise"),
@@ -530,6 +532,15 @@ def _transfers() -> Iterator[Format]:
         yield _json("export page", PEER, at("cluster.shard.reads.export_pages:ExportPage"))
 
 
+def _renewals() -> Iterator[Format]:
+    """Releases before 0.4 have no documents that expire."""
+    try:
+        order = at("cluster.shard.apply.endings:RenewOrder")
+    except AttributeError:
+        return
+    yield _json("renew order", LOG, order)
+
+
 def _heals() -> Iterator[Format]:
     """The command that raises the epoch of a diverged document, and the reports that a node stores."""
     try:
@@ -703,6 +714,7 @@ def formats() -> list[Format]:
         *_items(),
         *_erasures(),
         *_heals(),
+        *_renewals(),
         *_sums(),
         *_aggregates(),
         _gossip(),

@@ -1,4 +1,4 @@
-"""Schedules the jobs that purge deleted spaces and erased documents, and that reclaim their disk space.
+"""Schedules the jobs that purge deleted spaces and erased or ended documents, and that reclaim their disk space.
 
 Every leader checks its shard for deleted spaces once per term and per deletion, so a deletion finishes without a coordinator.
 The jobs are in `cluster.shard.purging`.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final, Literal
 
 from cluster.core.context import CoreContext
@@ -17,11 +18,11 @@ from cluster.shard.purging import PAUSE_MS, Job, Proposer, Scrub, Sweeper
 from cluster.shard.replica import ShardReplica
 
 ROUND_MS: Final = 600_000.0
-"""The interval between searches for expired tombstones. Each costs one index lookup per shard."""
+"""The interval between searches for expired tombstones. Each costs two index lookups in a shard that has none."""
 
 SLICE_MS: Final = 2.0
 
-_Kind = Literal["spaces", "erased", "sweep", "log"]
+_Kind = Literal["spaces", "tombstones", "sweep", "log"]
 
 
 @dataclass(slots=True)
@@ -36,7 +37,7 @@ class _Running:
 class Purger:
     """The background task that runs the purge jobs of a node's replicas.
 
-    kept_ms: how long an erased document keeps its tombstone.
+    kept_ms: how long an erased document keeps its tombstone, and the minimum for an ended one.
     scrub: set by a node whose storage engine needs compaction to free disk space.
     """
 
@@ -64,8 +65,9 @@ class Purger:
             wall_ms = now_ms + context.clocks.earliest_ms  # one fast clock must not shorten the retention
             for replica in context.replicas.values():
                 if replica.request_tracker.led_term is not None:
-                    before_ms = max(0, int(replica.time_at(now_ms, wall_ms) - self._kept_ms))
-                    self._start(replica, "erased", self._proposer(replica).purge_erased(before_ms))
+                    proposer, time_ms = self._proposer(replica), replica.time_at(now_ms, wall_ms)
+                    erased = proposer.purge_erased(max(0, int(time_ms - self._kept_ms)))
+                    self._start(replica, "tombstones", chain(erased, proposer.purge_ended(time_ms, self._kept_ms)))
         if now_ms >= self.deadline_ms:
             self._advance(now_ms)
 

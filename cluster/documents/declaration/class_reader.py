@@ -207,6 +207,7 @@ class _ClassReader:
             declaration.fields |= connection_fields()
             declaration.connect = declaration.connect or Channel(CONNECT_CHANNEL, do_nothing, (), None)
             declaration.disconnect = declaration.disconnect or Channel(DISCONNECT_CHANNEL, do_nothing, (), None)
+        declaration.delete_after_ms = cls._moot_delete_after_ms
         if cls._moot_creates_missing:
             self._creates_missing()
         if declaration.construct is None and not declaration.upgrades and declaration.semantics >= 2:

@@ -72,6 +72,8 @@ class Declaration:
     missing: Channel | None = None
     """The parameterless constructor, if the document is created on first access."""
     delete: Channel | None = None
+    delete_after_ms: int = 0
+    """See runtime.Instance."""
     connect: Channel | None = None
     disconnect: Channel | None = None
     """Both are set or neither is. If a class defines only one, the other is a no-op."""

@@ -15,7 +15,7 @@ import inspect
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
@@ -37,6 +37,8 @@ P = TypeVar("P", bound=Callable[..., bool])
 _MARKS: Final = "_moot_marks"
 _READING: Final = frozenset({"gate", "listing", "policy", "view", "export", "read-http"})
 RESERVED: Final = frozenset({"on", "read", "field"})
+DELETE_AFTER_MIN: Final = timedelta(seconds=10)
+"""The shortest `delete_after`, which leaves a viewer time to reconnect."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -433,6 +435,8 @@ class Document(metaclass=DocumentType):
     version: the version number of the state's schema, starting at 1.
     on_missing: if "create", the first read, watch or message for a key that does not exist creates the document, provided that
     the constructor and the gate allow it.
+    delete_after: a `timedelta` of at least 10 seconds. A document is deleted once it has had no messages or viewers for this
+    long.
     space: the name of the space in which this class is deployed. Other documents use this name to link or send to documents of
     this class. Defaults to the class name in lower case.
     page: the web page that is served at the URL of each document, such as "static/index.html". Any client can fetch this file
@@ -445,6 +449,7 @@ class Document(metaclass=DocumentType):
         _moot_root: StateRoot | ReadTrackingRoot
         _moot_version: int
         _moot_creates_missing: bool
+        _moot_delete_after_ms: int
         _moot_space: str
         _moot_page: str
         _moot_inherited: dict[str, FunctionType]
@@ -496,6 +501,7 @@ class Document(metaclass=DocumentType):
         on_missing: Literal["refuse", "create"] = "refuse",
         space: str = "",
         page: str = "",
+        delete_after: timedelta | None = None,
         **options: object,
     ) -> None:
         super().__init_subclass__(**options)
@@ -510,6 +516,9 @@ class Document(metaclass=DocumentType):
         if not isinstance(version, int) or version < 1 or (version is True and METER.semantics >= 2):
             raise TypeError(f"version of {cls.__name__} must be a positive integer")
         cls._moot_version = version
+        if delete_after is not None and not (isinstance(delete_after, timedelta) and delete_after >= DELETE_AFTER_MIN):
+            raise TypeError(f"delete_after of {cls.__name__} must be a duration of at least {DELETE_AFTER_MIN.seconds} seconds")
+        cls._moot_delete_after_ms = 0 if delete_after is None else delete_after // timedelta(milliseconds=1)
 
 
 if TYPE_CHECKING:

@@ -308,7 +308,7 @@ class Linter(Visitor):
             if not enumeration and (name in GUARDED_TYPES or name == "property" or name in self._foreign or not name):
                 self.refuse(base, "base-class", f"a subclass of {ast.unparse(base)} would bypass metering", "use composition")
         for option in node.keywords:
-            newer = ("space", "source", "page")[: {1: 0, 2: 2}.get(self._semantics)]
+            newer = ("space", "source", "page", "delete_after")[: {1: 0, 2: 2, 3: 3}.get(self._semantics)]
             if option.arg not in ("version", "on_missing", "total", "frozen", "kw_only", *newer):
                 self.refuse(node, "base-class", f"class option {option.arg} is not available", "remove it")
         for part in [*node.decorator_list, *node.bases, *node.keywords]:

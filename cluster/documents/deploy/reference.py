@@ -68,6 +68,7 @@ _GUIDES: Final = {
     "link": "together.md#links",
     "measure": "queries.md#aggregates",
     "measure.index": "queries.md#indexes",
+    "Command.delete": "endings.md",
     "Command.after": "time.md",
     "Command.ask": "asking.md",
     "Command.emit": "presence.md#events",

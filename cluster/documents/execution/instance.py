@@ -171,6 +171,7 @@ class DocumentInstance:
         "_caused",
         "_channels",
         "_command_gate",
+        "_deletes",
         "_document",
         "_evaluator",
         "_gate",
@@ -209,6 +210,8 @@ class DocumentInstance:
         """See runtime.Instance."""
         self._caused = (0, 0)
         """The index of a command and its value of `hops`."""
+        self._deletes = False
+        """Whether the running handler has called `ctx.delete`."""
         self.connections = DocumentConnections(self._root, settings) if declaration.connect is not None else None
         self._blobs = DocumentBlobs(declaration.blobs, self._root, journal) if declaration.blobs.fields else None
         self._gate = None if declaration.gate is anyone else declaration.gate
@@ -537,9 +540,31 @@ class DocumentInstance:
     def _delete(self, channel: Channel, invocation: Invocation) -> Outcome:
         """Run @on.delete. If it allows the deletion, report the kept answers that are lost with the document."""
         outcome = self.run_channel(channel, invocation)
-        if outcome.code is _OK and self.pending is not None and (lost := lost_with(self._root)):
+        return self._report_lost(outcome, invocation) if outcome.code is _OK else outcome
+
+    def _report_lost(self, outcome: Outcome, invocation: Invocation) -> Outcome:
+        if self.pending is not None and (lost := lost_with(self._root)):
             outcome.error, outcome.error_id = lost, error_id_of(invocation)
         return outcome
+
+    def delete(self) -> None:
+        """See handlers.context.OwnDocument."""
+        self._deletes = True
+
+    @property
+    def delete_after_ms(self) -> int:
+        """See runtime.Instance."""
+        return self._program.declaration.delete_after_ms
+
+    def expire(self, invocation: Invocation) -> Outcome:
+        """See runtime.Instance."""
+        return self._end(Outcome(_OK, b"null"), invocation)
+
+    def _end(self, outcome: Outcome, invocation: Invocation) -> Outcome:
+        """Turn a successful outcome into one that deletes the document."""
+        outcome.deletes, outcome.emitted = True, None
+        outcome.writes += b"deleted"  # so that the hash chain covers the deletion
+        return self._report_lost(outcome, invocation)
 
     def _add(self, invocation: Invocation) -> Outcome:
         """Apply a batch of tally increments, skipping those of principals that are denied."""
@@ -574,6 +599,7 @@ class DocumentInstance:
         settings, journal, meter = self._settings_of(invocation), self._journal, METER
         meter.begin(settings.steps_max, settings.call_depth_max, self._program.declaration.semantics)
         journal.end_handles()  # the gate runs before the command
+        self._deletes = False
         try:
             if self._command_gate is not None or channel.allow is not None:
                 gated = channel.gated and (trigger is None or trigger.gated)
@@ -614,7 +640,7 @@ class DocumentInstance:
                 self._drop_unlinked(self.links, outcome, invocation.index)
             if meter.emitted:
                 outcome.emitted = events.take(self._evaluator)
-            return outcome
+            return self._end(outcome, invocation) if self._deletes else outcome
         except BaseException as error:
             meter.emitted = []
             meter.end()

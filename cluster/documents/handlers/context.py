@@ -34,7 +34,7 @@ from cluster.documents.handlers.alarms import EPOCH_MS_MAX, EVERY_MIN, PendingHa
 from cluster.documents.handlers.flow_calls import Asked, FlowCalls, Sent
 from cluster.documents.handlers.outbox import made_id
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, check_affordable, check_newer
-from cluster.documents.runtime import Invocation, ItemId
+from cluster.documents.runtime import CONSTRUCT_CHANNEL, MISSING_CHANNEL, UPGRADE_CHANNEL, Invocation, ItemId
 from cluster.documents.state import Event, OrderedSet, Table
 from cluster.ids import Position, Principal
 
@@ -242,6 +242,10 @@ class OwnDocument(Protocol):
 
     def send(self, message: Message, key: str, payload: bytes, then: str, at: ItemId, until_ms: int, creates: bool) -> str:
         """Add a message to the outbox and return its id. See handlers/outbox.py."""
+        ...
+
+    def delete(self) -> None:
+        """Delete the document if the running command succeeds."""
         ...
 
     def take_back(self, item: str) -> int:
@@ -536,6 +540,20 @@ class Command(FlowCalls):
         A command can emit at most 32 events, with a total size of 16 KiB. Invalid arguments raise TypeError.
         """
         events.emit(event, to)
+
+    # Deletion
+
+    def delete(self) -> None:
+        """Delete the document when this command succeeds. The handler runs to its end, and the sender receives its result.
+
+        Messages from `ctx.send` are still delivered. Watches end without this command's writes and events. @on.delete does not
+        run. Raises TypeError in a constructor or an upgrade hook.
+        """
+        check_newer(4)
+        charge(4)
+        if self._moot_invocation.channel in (CONSTRUCT_CHANNEL, MISSING_CHANNEL, UPGRADE_CHANNEL):
+            raise TypeError("a constructor or upgrade hook cannot delete its document: set an alarm that does")
+        self._moot_document.delete()
 
 
 Context = Command

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import field as dataclass_field
 from dataclasses import make_dataclass
+from datetime import timedelta
 from inspect import Parameter as Taken
 from inspect import Signature
 from typing import Any, Final, TypeVar
@@ -144,6 +145,8 @@ class DocumentClasses:
         them.
         """
         newer = [member for member in declared.SINCE_FORMAT_3 if self._semantics < 3 and getattr(self._manifest, member)]
+        if self._semantics < 4 and self._manifest.delete_after is not None:
+            newer.append("delete_after")
         self.findings += [((member,), "this member requires a newer bundle format") for member in newer]
 
     def _take_name(self, name: str, *place: str) -> None:
@@ -582,6 +585,8 @@ class DocumentClasses:
             **self._body,
         }
         options: dict[str, Any] = {name: getattr(manifest, name) for name in ("version", "on_missing", "page", "space")}
+        if manifest.delete_after is not None:
+            options["delete_after"] = timedelta(milliseconds=manifest.delete_after)
         cls: Any = DocumentType(manifest.document, (Document,), body, **options)
         return cls  # type: ignore[no-any-return]
 

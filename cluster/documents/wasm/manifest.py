@@ -5,9 +5,9 @@ Types are strings in the syntax of docs/authoring/state.md. This module does not
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Meta, Struct
 
 IDS_MAX: Final = 16
 SINCE_FORMAT_3: Final = ("routes", "sends", "presence", "links", "record_upgrades", "aggregates")
@@ -241,6 +241,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     document: the name of the class.
     module: the module's file, in the manifest's directory.
     listing: the condition that a principal must meet to list the documents of this type.
+    delete_after: the idle time in milliseconds after which a document is deleted.
     page: the public page in `static/`.
     space: the space in which other documents address this type, if it differs from the class name.
     """
@@ -249,6 +250,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     module: str
     gate: str | Function
     listing: str | None = None
+    delete_after: Annotated[int, Meta(ge=10_000, lt=1 << 53)] | None = None
     version: int = 1
     on_missing: Literal["refuse", "create"] = "refuse"
     page: str = ""

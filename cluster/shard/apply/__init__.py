@@ -15,6 +15,7 @@ upgrades     upgrades a document to newer code
 repairs      applies an operator's patch to a document
 thaws        unfreezes a document with the state that an operator chose
 heals        raises a document's epoch after one of its replicas was outvoted
+endings      ends documents that delete themselves or expire
 erasures     erases a document or its history
 purges       removes documents entirely, including their keys
 shelving     offloads idle documents to the archive and reloads them

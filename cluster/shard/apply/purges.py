@@ -53,12 +53,14 @@ def apply(entry: Entry, index: LogIndex, cache: DocumentCache, history: HistoryS
         return []
     assert not cache.parked, "a parked document may lack a checkpoint, so replay would skip its creation"
     documents = [DocumentId(each.space, each.key) for each in entry.commands]
+    cached = {document for document in documents if cache.peek(*document) is not None}  # the batch may hold rows of these
     blanks = [blank for document in documents if (blank := cache.purge(document, index, batch)) is not None]
     # Many range deletions would slow down reads, so the history of a deleted space is removed later, in one.
     deleted = {space for space, floor in floors.items() if floor.deleted}
     for blank in blanks:
         if blank.id.space not in deleted:
-            history.delete(batch, blank.id)
+            delete = history.delete if blank.id in cached else history.delete_written
+            delete(batch, blank.id)
     cache.note_purged(PurgeNote(merged(note.floors, floors), index, tuple(sorted({*note.unswept, *deleted}))), batch)
     return blanks
 

@@ -18,7 +18,7 @@ from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
 from cluster.session.table import Answer, Verdict, payload_digest
 from cluster.session.trace_context import Context
-from cluster.shard.apply import aborts, deliveries, incarnations, upgrades
+from cluster.shard.apply import aborts, deliveries, endings, incarnations, upgrades
 from cluster.shard.apply.answers import answers_of, failure_of_outcome, of_stranger, reply_to_verdict
 from cluster.shard.apply.events import note_events
 from cluster.shard.apply.kinds import KINDS, NEED_CODE, Trait, kinds_with
@@ -166,12 +166,18 @@ class CommandRunner:
                 live.sessions.record(session, command.acked_through, answer, settings.session_window, most, keys_max)
             elif command.kind == _DELIVER:
                 deliveries.remember(live, command, outcome)
-            if command.kind in _ENDS_CHANGES and outcome.code is _OK:
+            if outcome.deletes:
+                live.clear_ring()
+                live.part()
+                existence_touched = True
+            elif command.kind in _ENDS_CHANGES and outcome.code is _OK:
                 _end_changes(live, command)
             else:
                 live.push_change(outcome, settings.change_ring_bytes)
                 if outcome.emitted is not None:
                     note_events(live, outcome.emitted)
+            if existence_touched or live.lifetime is not None or live.ended_ms:
+                endings.settle(live, command, outcome, now_ms)
             if ran is None:
                 ran = Ran(live.epoch, live.index, now_ms, seeds[offset])
                 task.rows.append((live, ran))

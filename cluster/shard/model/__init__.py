@@ -5,6 +5,7 @@ causes           the entries of other shards on which an entry depends
 decoders         decoders that report malformed bytes as Moot errors
 document         a document in memory, and its checkpoint
 epochs           raises document epochs after a recovery from quorum loss
+lifetime         how long a document may stay idle, and since when it has been
 floors           what a shard remembers of its purged documents
 parked           a document that lags behind because a command was interrupted
 deduplication    exactly-once execution of messages between documents

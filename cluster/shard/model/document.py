@@ -33,6 +33,7 @@ from cluster.session.table import SessionTable, StoredTable
 from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.deduplication import DedupEntry, DedupTable
 from cluster.shard.model.entries import CHAIN_MARK_BYTES, LogCommand
+from cluster.shard.model.lifetime import Lifetime, first_due_ms
 from cluster.storage.records import NOT_WAITING, Waiting
 
 if TYPE_CHECKING:
@@ -76,6 +77,9 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     erased_ms: when the document was erased, if this is its tombstone and is to be purged. Omitted otherwise.
     created_epoch: the epoch in which the document was last created (`cluster.shard.apply.incarnations`). Omitted if that was
     epoch 1, or before log version 4.
+    lifetime: set while the document exists, if its class declares `delete_after`. Omitted otherwise.
+    ended_ms: the time of the last command, if this is the tombstone of a document that deleted itself or had a lifetime
+    (`cluster.shard.apply.endings`). Omitted otherwise.
     """
 
     format: int
@@ -101,6 +105,8 @@ class DocumentCheckpoint(Struct, array_like=True, frozen=True):
     imported: bytes = b""
     erased_ms: int = 0
     created_epoch: int = 0
+    lifetime: Lifetime | None = None
+    ended_ms: int = 0
 
     @property
     def runs(self) -> bool:
@@ -140,8 +146,11 @@ def waiting_of(body: bytes) -> Waiting:
         return Waiting(files=files, repair=record.alive and record.frozen == FREEZE_AFTER_POISON)
     if record.erased_ms:
         return Waiting(erased_ms=record.erased_ms)
+    if record.ended_ms and not record.parting:
+        return Waiting(ended_ms=record.ended_ms)
     waits = waits_of(record.state)
-    return Waiting(waits.due_ms, waits.asked, waits.connected, waits.woken, waits.sends or bool(record.parting), files)
+    due_ms = first_due_ms(waits.due_ms, record.lifetime)
+    return Waiting(due_ms, waits.asked, waits.connected, waits.woken, waits.sends or bool(record.parting), files)
 
 
 def _sorted(files: Mapping[str, int]) -> tuple[tuple[str, int], ...]:
@@ -187,7 +196,7 @@ class LiveDocument:
 
     pack: the archive object that holds a cold document's state and sessions. Only the code that applies entries or checks for
     divergence sees cold documents (see `DocumentCache.find`).
-    last_row, healed, aborted_ms, imported, erased_ms, created_epoch: see `DocumentCheckpoint`.
+    last_row, healed, aborted_ms, imported, erased_ms, created_epoch, lifetime, ended_ms: see `DocumentCheckpoint`.
     heard: the deduplication table, or None until another document has sent a message.
 
     These fields are local to the node and are not part of the checkpoint:
@@ -215,6 +224,7 @@ class LiveDocument:
         "code_hash",
         "code_revision",
         "created_epoch",
+        "ended_ms",
         "epoch",
         "epoch_floor",
         "erased_ms",
@@ -228,6 +238,7 @@ class LiveDocument:
         "index",
         "instance",
         "last_row",
+        "lifetime",
         "pack",
         "parting",
         "program",
@@ -254,6 +265,8 @@ class LiveDocument:
         self.epoch_floor = 0
         self.purged_epoch = 0
         self.erased_ms = 0
+        self.lifetime: Lifetime | None = None
+        self.ended_ms = 0
         self.index = 0
         self.frozen = ""
         self.pack = ""
@@ -304,6 +317,8 @@ class LiveDocument:
         live.aborted_ms = record.aborted_ms
         live.imported = record.imported
         live.erased_ms = record.erased_ms
+        live.lifetime = record.lifetime
+        live.ended_ms = record.ended_ms
         live.created_epoch = record.created_epoch
         live.take_sent(record)
         live.applied_through = live.replay_through = record.applied_through
@@ -327,6 +342,8 @@ class LiveDocument:
         self.aborted_ms = ()
         self.imported = b""
         self.erased_ms = 0
+        self.lifetime = None
+        self.ended_ms = 0
         self.upgraded_index = 0
         self.upgrade_failed = 0
         self.code_revision = 0
@@ -366,11 +383,13 @@ class LiveDocument:
             return Waiting(files=files, repair=self.awaits_repair)
         if self.erased_ms:
             return Waiting(erased_ms=self.erased_ms)
+        if self.ended_ms and not self.parting:  # a purge would lose undelivered messages
+            return Waiting(ended_ms=self.ended_ms)
         if instance is None:
             return Waiting(sends=True) if self.parting else NOT_WAITING
         woken = instance.links is not None and instance.links.wakes
         due_ms, asked = (None, ()) if instance.pending is None else (instance.pending.due_ms, instance.pending.asked)
-        return Waiting(due_ms, asked, bool(instance.connections), woken, self.sends, files)
+        return Waiting(first_due_ms(due_ms, self.lifetime), asked, bool(instance.connections), woken, self.sends, files)
 
     def open_asks(self, who: Principal) -> list[OpenAsk]:
         """Return the open asks addressed to a principal, oldest first."""
@@ -476,9 +495,10 @@ class LiveDocument:
         """
         heard = ((), 0) if self.heard is None else (self.heard.stored(), self.heard.forgets)
         shown = self.show()
-        if self.created_epoch:
+        ending = (self.lifetime, self.ended_ms) if self.lifetime is not None or self.ended_ms else ()
+        if self.created_epoch or ending:
             rare = (self.healed, self.aborted_ms, self.imported, self.erased_ms, self.created_epoch)
-            return (*heard, self.parting, shown or b"", "", None, *rare)
+            return (*heard, self.parting, shown or b"", "", None, *rare, *ending)
         if self.erased_ms:
             return (*heard, self.parting, b"", "", None, self.healed, self.aborted_ms, self.imported, self.erased_ms)
         if self.imported:

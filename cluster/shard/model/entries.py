@@ -118,6 +118,8 @@ class CommandKind(enum.IntEnum):
     HEAL = 19
     IMPORT = 20
     PURGE = 21
+    RENEW = 22
+    EXPIRE = 23
 
     @property
     def public_name(self) -> str:
@@ -164,7 +166,7 @@ ADDERS = "adders@moot"
 """The principal that sends a node's coalesced tally increments (`cluster.core.clients.tallies`). Clients cannot use it."""
 
 TIME_PRINCIPAL = "system:time@moot"
-"""The principal that sends a leader's timed commands, for alarms and expired asks. Clients cannot use it."""
+"""The principal that sends a leader's timed commands, for alarms, expired asks and idle documents. Clients cannot use it."""
 
 
 class LogCommand(Struct, array_like=True, frozen=True, gc=False):

@@ -7,6 +7,7 @@ in_flight       proposed entries that are not yet applied, and their waiting cli
 leader_task     the base class for background tasks that only a leader runs
 leader_tasks    the set of tasks that a leader is currently running
 alarms          proposes commands for due alarms and expired asks
+expiry          decides when idle documents are deleted
 links           watches the sources of links and proposes their updates
 outbox_relay    delivers messages between documents and proposes the results
 delivery        the delivery state machine for one sender and one target

@@ -64,24 +64,30 @@ class Changes:
     """An index that orders a shard's documents by their last change to one aggregate.
 
     unasked: the number of housekeeping rounds since the last query.
+    passed: a log entry that cursors move past even if it changed no contribution.
     """
 
-    __slots__ = ("_others", "_places", "_taking", "aggregate", "unasked")
+    __slots__ = ("_others", "_places", "_taking", "aggregate", "passed", "unasked")
 
     def __init__(self, aggregate: Aggregated) -> None:
         self.aggregate = aggregate
         self.unasked = 0
+        self.passed = 0
         self._places: dict[str, Place] = {}
         self._taking = SortedList()
         self._others = SortedList()
 
     def place(self, key: str, index: int, *, takes_part: bool) -> None:
         """Record that log entry `index` changed a document."""
-        before = self._places.get(key)
-        if before is not None:
-            self._listing(before).remove(before)
+        self.remove(key)
         place = self._places[key] = (index, key, takes_part)
         self._listing(place).add(place)
+
+    def remove(self, key: str) -> None:
+        """Remove a document, if it is listed."""
+        before = self._places.pop(key, None)
+        if before is not None:
+            self._listing(before).remove(before)
 
     def _listing(self, place: Place) -> SortedList:
         return self._taking if place[2] else self._others
@@ -89,7 +95,7 @@ class Changes:
     @property
     def newest(self) -> int:
         """The index of the last entry that changed a document."""
-        return max([listing[-1][0] for listing in (self._taking, self._others) if listing], default=0)
+        return max([self.passed, *[listing[-1][0] for listing in (self._taking, self._others) if listing]])
 
     def between(self, cursor: Cursor, last: int) -> Iterator[Place]:
         """Return the changes after a cursor and up to entry `last`, in order."""

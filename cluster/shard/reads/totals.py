@@ -354,6 +354,15 @@ class Totals:
         """Discard the totals of a space because this document's history was replaced."""
         self._drop(document.space)
 
+    def purged(self, document: DocumentId, *, ended: bool) -> None:
+        """Forget a purged document. The tombstones of ended documents are purged routinely, so they cause no rescan."""
+        count = self._counts.get(document.space)
+        if count is None or not ended or document.key in count.changed:
+            self._drop(document.space)
+            return
+        for changes in count.followed.values():
+            changes.remove(document.key)
+
     def _look_at_changed(self, space: Space, count: _Count) -> None:
         """Process a batch of changed documents, and start a full rescan if a total has too few values left."""
         clock = self._clock
@@ -374,6 +383,9 @@ class Totals:
             if stands is not None and stands.erased_ms:  # cursors must pass the erasure, or its purge would invalidate them
                 for changes in count.followed.values():
                     changes.place(key, stands.applied_through, takes_part=False)
+            elif stands is not None and stands.ended_ms:  # likewise, but without revealing a key that never took part
+                for changes in count.followed.values():
+                    changes.passed = max(changes.passed, stands.applied_through)
         if count.lacking != lacked:  # this is part of every response
             self.due += count.standing.take_all()
         now_ms = clock()

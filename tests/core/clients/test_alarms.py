@@ -10,6 +10,7 @@ from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.proposals import alarms
 from cluster.shard.proposals.alarms import FIRINGS_MAX
+from cluster.shard.reads.fanout import Fanout
 from cluster.storage.engine import Batch
 from tests.core.waiting import answer, clocks, leader_of, make, send, view, with_clock
 from tests.core.world import failure_of
@@ -163,7 +164,7 @@ def test_a_heap_that_fills_from_the_index_forgets_nothing(monkeypatch: pytest.Mo
     batch = Batch()
     cache.save_all(batch)
     leader.engine.write(batch)
-    leader_task, late_ms = alarms.Alarms(cache, leader.core.metadata, leader.core.usage), world.wall_ms + 120_000
+    leader_task, late_ms = alarms.Alarms(cache, leader.core.metadata, leader.core.usage, Fanout()), world.wall_ms + 120_000
     rung = [command.key for _ in range(3) for command in leader_task.take(world.now_ms, late_ms)]
     assert sorted(rung) == keys
 

@@ -1,0 +1,91 @@
+"""Lets documents expire and delete themselves while viewers come and go and nodes crash."""
+
+from __future__ import annotations
+
+import base64
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from chaos.checkers.endings import PERIOD_MS, SPACE, Expiries
+from chaos.checkers.violation import Violation
+from chaos.sim.clients import SessionClient
+from chaos.sim.final_phase import FinalPhase
+from chaos.sim.observer import Observer
+from chaos.sim.randomness import Streams
+from cluster.documents.deploy.bundle import from_path
+from cluster.session.client_events import Answered, ArgumentsRefused, Changed, Ended, Unwatched, Watched
+from cluster.session.operations import Kind
+
+if TYPE_CHECKING:
+    from chaos.sim.scenario import Scenario
+    from chaos.sim.world import World
+
+SHARE: Final = 0.2
+"""Share of the seeds with erasures that have this phase."""
+SOURCE: Final = Path(__file__).parent / "documents" / "party.py"
+WATCHED: Final = ("lobby", "left0", "left1")
+"""The first is watched to the end, and receives the messages of the documents that delete themselves."""
+ROUNDS: Final = 4
+VIEWER: Final = 900
+
+
+def has_endings(scenario: Scenario) -> bool:
+    """Whether a run has this phase."""
+    restored = scenario.archive is not None and scenario.archive.restored
+    return scenario.erasures and not restored and Streams(scenario.seed).named("endings/whether").random() < SHARE
+
+
+class _Viewer(SessionClient):
+    """A client whose watches must last until it closes them."""
+
+    def watch(self, key: str) -> None:
+        self._step(Watched(1 + WATCHED.index(key), SPACE, key))
+
+    def leave(self, key: str) -> None:
+        self._step(Unwatched(1 + WATCHED.index(key)))
+
+    def _on_happened(self, happened: list[Answered | Changed | ArgumentsRefused | Ended]) -> None:
+        for each in happened:
+            if isinstance(each, Ended):
+                raise Violation("endings", f"the watch of {WATCHED[each.watch - 1]} ended: {each.failure.message}")
+
+
+class Endings(FinalPhase):
+    """A simulated application whose rooms are watched, used, finished or abandoned."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world, "endings", SPACE)
+        self._expiries = Expiries(world)
+
+    def run(self) -> None:
+        """Run the phase. Raises Violation."""
+        world, (lobby, *left) = self._world, WATCHED
+        self._detach_checkers()
+        world.observers[Observer.turned].append(self._expiries)
+        self._decide("deploy", {"space": SPACE, "bundle": base64.b64encode(from_path(SOURCE).encode()).decode()})
+        self._await(lambda: [f"{node.name} lags" for node in world.running() if not node.core.metadata.find_space(SPACE)])
+        viewer = _Viewer(world, VIEWER)
+        viewer.start()
+        for key in WATCHED:
+            self._create(key)
+            viewer.watch(key)
+        for number in range(ROUNDS):
+            self._create(f"idle{number}")
+            self._ask(Kind.CREATE, f"finished{number}", b"{}")
+            self._ask(Kind.SEND, f"finished{number}", msgspec.json.encode({"to": lobby}), "finish")
+            self._crash(self._source.choice((5.0, PERIOD_MS / 4)))
+            if left and self._source.random() < 0.5:
+                viewer.leave(left.pop())
+        self._await(lambda: [f"{key} has not expired" for key in self._expiries.used_ms if key not in (lobby, *left)])
+        if (cheers := msgspec.json.decode(self._ask(Kind.READ, lobby, b"").payload)["cheers"]) != ROUNDS:
+            raise Violation("endings", f"{ROUNDS} documents sent a last message, but {cheers} arrived")
+        for key in (lobby, *left):
+            viewer.leave(key)
+        self._await(lambda: [f"{key} has not expired" for key in self._expiries.used_ms])
+        world.marks["documents_expired"] += 1
+
+    def _create(self, key: str) -> None:
+        self._expiries.used_ms[key] = self._world.now_ms
+        self._ask(Kind.CREATE, key, b"{}")

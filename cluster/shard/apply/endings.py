@@ -1,0 +1,98 @@
+"""Ends documents that delete themselves or expire, and maintains their `Lifetime`.
+
+An ended document leaves a tombstone, which delivers its remaining messages and is then purged with its history. Only the leader
+knows a document's viewers, so it reports them with RENEW (`cluster.shard.proposals.expiry`).
+
+Invariant: EXPIRE has no effect unless the log itself shows a whole period without use. A stale proposal is therefore harmless.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from cluster.documents.runtime import Code, Outcome
+from cluster.errors import InvalidRequest, NotArmed
+from cluster.shard.apply.run import Run, check_usable
+from cluster.shard.model.decoders import of_json
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.model.lifetime import Lifetime
+
+_BACKGROUND: Final = frozenset((CommandKind.LINK, CommandKind.SENT, CommandKind.FORGET, CommandKind.UPGRADE, CommandKind.HEAL))
+"""The kinds that, like timers, reach a document even if it was abandoned."""
+
+
+class RenewOrder(Struct, frozen=True, forbid_unknown_fields=True):
+    """The payload of a command that restarts a document's period. See `Lifetime`."""
+
+    used_ms: int
+    watched: bool
+
+
+_order_of: Final = of_json(RenewOrder, InvalidRequest, "invalid RENEW payload")
+
+
+# -- the leader ------------------------------------------------------------------------------------------------------------
+
+
+def renewal(live: LiveDocument, used_ms: int, *, watched: bool = False) -> LogCommand:
+    """Build the command that restarts a document's period no earlier than `used_ms`."""
+    return _command(CommandKind.RENEW, live, msgspec.json.encode(RenewOrder(used_ms, watched)))
+
+
+def expiry(live: LiveDocument) -> LogCommand:
+    """Build the command that deletes an idle document."""
+    return _command(CommandKind.EXPIRE, live, b"{}")
+
+
+def _command(kind: CommandKind, live: LiveDocument, payload: bytes) -> LogCommand:
+    return LogCommand(int(kind), *live.id, "", payload, TIME_PRINCIPAL, b"", 0, 0, live.code_hash)
+
+
+# -- apply -----------------------------------------------------------------------------------------------------------------
+
+
+def check_renewal(live: LiveDocument, run: Run) -> None:
+    """Raise NotArmed if the document does not expire."""
+    check_usable(live)
+    if live.lifetime is None:
+        raise NotArmed(f"{live.id} does not expire")
+
+
+def renew(live: LiveDocument, run: Run) -> Outcome:
+    """Restart the period."""
+    assert live.lifetime is not None, "the document expires"
+    order = _order_of(run.payload)
+    live.lifetime = Lifetime(live.lifetime.period_ms, max(live.lifetime.used_ms, order.used_ms), order.watched)
+    return Outcome(Code.OK, b"null")
+
+
+def check_expiry(live: LiveDocument, run: Run) -> None:
+    """Raise NotArmed unless the document has been idle for its whole period."""
+    check_usable(live)
+    if live.lifetime is None or live.lifetime.watched or run.now_ms < live.lifetime.ends_ms:
+        raise NotArmed(f"{live.id} has not expired")
+
+
+def expire(live: LiveDocument, run: Run) -> Outcome:
+    """Return the outcome that deletes the document."""
+    assert live.instance is not None, "the document exists"
+    return live.instance.expire(run.invocation(live))
+
+
+def settle(live: LiveDocument, command: LogCommand, outcome: Outcome, now_ms: int) -> None:
+    """Update the document's lifetime after any command, or the time from which its tombstone is retained."""
+    before = live.lifetime
+    if live.instance is None:
+        has_ended = outcome.deletes or before is not None or live.ended_ms
+        live.lifetime, live.ended_ms = None, now_ms if has_ended and not live.erased_ms else 0
+    elif not (period_ms := live.instance.delete_after_ms):
+        live.lifetime = None
+    elif before is None:
+        live.lifetime = Lifetime(period_ms, now_ms)
+    else:
+        is_use = command.principal != TIME_PRINCIPAL and command.kind not in _BACKGROUND and outcome.code is not Code.DENIED
+        live.lifetime = Lifetime(period_ms, now_ms if is_use else before.used_ms, before.watched)

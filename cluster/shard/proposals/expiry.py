@@ -1,0 +1,98 @@
+"""Decides when a leader renews or deletes the documents whose class declares `delete_after`.
+
+The end of a document's period is indexed like an alarm, so `Alarms` does the scheduling and an idle document costs nothing.
+Every watch ends at the leader, which logs the arrival of a document's first viewer and the departure of its last. A successor
+therefore knows which documents had viewers, and a document that stays watched needs no further commands.
+
+Invariant: in doubt, the period restarts. The restart is logged, so that the next leader does not inherit the doubt.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.empty import NO_ENTRIES
+from cluster.ids import Name
+from cluster.shard.apply import endings
+from cluster.shard.apply.upgrades import next_code
+from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.lifetime import Lifetime, first_due_ms
+from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.reads.fanout import Fanout
+
+SETTLING_MS: Final = 3_600_000
+"""A new leader restarts the periods that end within this time, because an outage may have kept their clients away.
+
+Restarting all periods would keep documents forever if leaders change more often than their period.
+"""
+
+OVERDUE_MS: Final = 60_000
+"""A period that ended longer ago restarts. Whatever delayed the leader, such as a full disk, also blocked the clients."""
+
+
+class Expiry:
+    """One leader's knowledge about the use of expiring documents that is not in the log yet."""
+
+    __slots__ = ("_began_ms", "_fanout", "_metadata", "_viewed")
+
+    def __init__(self, fanout: Fanout, metadata: MetadataCache) -> None:
+        self._fanout = fanout
+        self._metadata = metadata
+        self._began_ms = 0
+        """The shard's time since which this leader has seen all viewers."""
+        self._viewed: dict[Name, int] = NO_ENTRIES
+        """When each document last had a viewer, until its lifetime reflects that."""
+
+    @property
+    def has_visits(self) -> bool:
+        """Whether `take_visits` has documents to return."""
+        return bool(self._fanout.visited)
+
+    def take_visits(self, time_ms: int) -> list[Name]:
+        """Return the documents that gained their first viewer or lost their last. Call this at the start of every step."""
+        self._began_ms = self._began_ms or time_ms
+        names, self._fanout.visited = list(self._fanout.visited), NO_ENTRIES
+        if names:
+            self._viewed = self._viewed or {}
+            self._viewed.update(dict.fromkeys(names, time_ms))
+        return names
+
+    def due_ms(self, live: LiveDocument) -> int | None:
+        """Return when a document next needs a command, whether for its lifetime or for an alarm or ask."""
+        lifetime = None if live.frozen else live.lifetime
+        if lifetime is not None and self._is_stale(live.id, lifetime):
+            return lifetime.used_ms  # which has passed
+        if self._viewed:
+            self._viewed.pop(live.id, None)
+        if lifetime is None or live.id in self._fanout.documents:
+            return live.due_ms
+        return first_due_ms(live.due_ms, lifetime)
+
+    def command(self, live: LiveDocument, time_ms: int) -> LogCommand | None:
+        """Return the command that a document's lifetime needs now. None if there is none, or an upgrade must come first."""
+        lifetime, watched = live.lifetime, live.id in self._fanout.documents
+        if lifetime is None:
+            return None
+        if self._is_stale(live.id, lifetime):
+            return endings.renewal(live, time_ms, watched=watched)
+        if watched or time_ms < lifetime.ends_ms:
+            return None
+        if time_ms > lifetime.ends_ms + OVERDUE_MS:
+            return endings.renewal(live, time_ms)
+        if lifetime.watched or self._was_interrupted(lifetime):
+            return endings.renewal(live, self._began_ms)
+        # Newer code may keep the document for longer.
+        space = self._metadata.find_space(live.id.space)
+        if space is None or (live.upgrade_failed >= space.deployments and live.code_hash != space.code_hash):
+            return endings.renewal(live, time_ms)
+        return endings.expiry(live) if next_code(space, live.id.key, live) is None else None
+
+    def _is_stale(self, name: Name, lifetime: Lifetime) -> bool:
+        """Whether this leader has seen viewers arrive or leave that the lifetime does not reflect."""
+        if name in self._fanout.documents:
+            return not lifetime.watched
+        return name in self._viewed and (lifetime.watched or lifetime.used_ms < self._viewed[name])
+
+    def _was_interrupted(self, lifetime: Lifetime) -> bool:
+        return lifetime.used_ms < self._began_ms and lifetime.ends_ms < self._began_ms + SETTLING_MS
