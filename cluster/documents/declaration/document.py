@@ -15,7 +15,7 @@ import inspect
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
@@ -38,6 +38,8 @@ P = TypeVar("P", bound=Callable[..., bool])
 _MARKS: Final = "_moot_marks"
 _READING: Final = frozenset({"gate", "listing", "policy", "view", "export", "read-http"})
 RESERVED: Final = frozenset({"on", "read", "field"})
+DELETE_AFTER_MIN: Final = timedelta(seconds=10)
+"""The shortest `delete_after`, which leaves a viewer time to reconnect."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -448,6 +450,8 @@ class Document(metaclass=DocumentType):
     on_missing: if "create", the first read, watch or message for a key that does not exist creates the document, provided that
     the constructor and the gate allow it.
     guests: whether visitors may use the documents as guests, without logging in. The gate applies to them too.
+    delete_after: a `timedelta` of at least 10 seconds. A document is deleted once it has had no messages or viewers for this
+    long.
     space: the name of the space in which this class is deployed. Other documents use this name to link or send to documents of
     this class. Defaults to the class name in lower case.
     page: the web page that is served at the URL of each document, such as "static/index.html". Any client can fetch this file
@@ -460,6 +464,7 @@ class Document(metaclass=DocumentType):
         _moot_root: StateRoot | ReadTrackingRoot
         _moot_version: int
         _moot_creates_missing: bool
+        _moot_delete_after_ms: int
         _moot_space: str
         _moot_guests: bool
         _moot_page: str
@@ -513,6 +518,7 @@ class Document(metaclass=DocumentType):
         space: str = "",
         guests: bool = False,
         page: str = "",
+        delete_after: timedelta | None = None,
         **options: object,
     ) -> None:
         super().__init_subclass__(**options)
@@ -530,6 +536,9 @@ class Document(metaclass=DocumentType):
         if not isinstance(version, int) or version < 1 or (version is True and METER.semantics >= 2):
             raise TypeError(f"version of {cls.__name__} must be a positive integer")
         cls._moot_version = version
+        if delete_after is not None and not (isinstance(delete_after, timedelta) and delete_after >= DELETE_AFTER_MIN):
+            raise TypeError(f"delete_after of {cls.__name__} must be a duration of at least {DELETE_AFTER_MIN.seconds} seconds")
+        cls._moot_delete_after_ms = 0 if delete_after is None else delete_after // timedelta(milliseconds=1)
 
 
 if TYPE_CHECKING:
