@@ -20,6 +20,12 @@ from cluster.overview.rows import row_of
 from cluster.typescript.building import build, is_typescript
 
 CodePath = Annotated[Path, typer.Argument(help="Python file, FILE.py:Class, or the directory of a package or project.")]
+Force = Annotated[bool, typer.Option("--force", help="Deploy even if the new code rejects messages that the old code accepts.")]
+DropFields = Annotated[bool, typer.Option("--drop-fields", help="Deploy even if documents lose the data in removed fields.")]
+Hosts = Annotated[
+    list[str] | None,
+    typer.Option("--host", help="Host name at whose root the public page is served. Can be repeated.", metavar="NAME"),
+]
 CALL_TIMEOUT_MS: Final = 30_000
 """A node responds within this time even if it is still compiling."""
 COMPILING_S_MAX: Final = 600
@@ -70,16 +76,9 @@ def deploy(
     sample: Annotated[
         int, typer.Option("--sample", help="Number of documents to replay with --check.", min=1, max=10_000)
     ] = 20,
-    force: Annotated[
-        bool, typer.Option("--force", help="Deploy even if the new code rejects messages that the old code accepts.")
-    ] = False,
-    drop_fields: Annotated[
-        bool, typer.Option("--drop-fields", help="Deploy even if documents lose the data in removed fields.")
-    ] = False,
-    hosts: Annotated[
-        list[str] | None,
-        typer.Option("--host", help="Host name at whose root the public page is served. Can be repeated.", metavar="NAME"),
-    ] = None,
+    force: Force = False,
+    drop_fields: DropFields = False,
+    hosts: Hosts = None,
 ) -> Exit:
     """Deploy a document type, or a new version of one.
 
@@ -116,11 +115,11 @@ def deploy(
         if check:
             return check_code(name, bundle, sample, force, cluster)
         order = {"space": name, "bundle": bundle, "plan": chosen, "force": force, "hosts": hosts or []}
-        judged = _deploy(cluster, **order, drop_fields=drop_fields, check_only=True)
-        agreed = _agreed(judged, drop_fields, force, was)
-        answer = _deploy(cluster, **order, drop_fields=agreed)
+        judged = call_deploy(cluster, **order, drop_fields=drop_fields, check_only=True)
+        agreed = may_drop(judged, drop_fields, force, was)
+        answer = call_deploy(cluster, **order, drop_fields=agreed)
     row = {**row_of(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
-    urls = [url for host in hosts or () for url in _urls(cluster, host.lower())]
+    urls = [url for host in hosts or () for url in urls_of(cluster, host.lower())]
     if wants_json():
         print_json({**row, "warnings": list(judged.warnings), "urls": urls})
         return Exit.DONE
@@ -129,7 +128,7 @@ def deploy(
         say(styled(name, "bold") + f" runs {code_hash(bundle).hex()[:12]} now{whom} (deployment {row['deployments']})")
         if files.manifest and not is_typescript(file):
             say("new documents wait until most nodes have compiled it", "dim")
-        _say_dropped(row["fields_dropped"])
+        say_dropped(row["fields_dropped"])
         if row["fields_dropped"]:
             say(f"back     write {was} on the new fields, deploy that, then: moot space restore-fields {name}", "dim")
         say_doubts(name, bundle, cluster)
@@ -144,7 +143,7 @@ def deploy(
     return Exit.DONE
 
 
-def _urls(cluster: Cluster, host: str) -> list[str]:
+def urls_of(cluster: Cluster, host: str) -> list[str]:
     """Return the URLs of a host name at the first node. A secure local cluster also has one that needs no certificate."""
     way = cluster.way
     port = way.addresses[0].rpartition(":")[2]
@@ -154,7 +153,8 @@ def _urls(cluster: Cluster, host: str) -> list[str]:
     return [*plain[:1], f"https://{host}:{port}/"]
 
 
-def _deploy(cluster: Cluster, **fields: Any) -> Any:
+def call_deploy(cluster: Cluster, **fields: Any) -> Any:
+    """Connect to the cluster, and return the result of `deployed`."""
     return cluster.call(lambda client: deployed(client, **fields), call_timeout_ms=CALL_TIMEOUT_MS)
 
 
@@ -193,7 +193,7 @@ async def _is_replaced(client: Client, space: str, bundle: bytes, **_: Any) -> b
     return told.space.code_hash != wanted and any(each.code_hash == wanted for each in told.timeline)
 
 
-def _agreed(judged: Any, drop_fields: bool, force: bool, was: str) -> bool:
+def may_drop(judged: Any, drop_fields: bool, force: bool, was: str) -> bool:
     """Return whether documents may drop field data, prompting if necessary. Raises CommandFailed if the user does not consent.
 
     judged: the response to a check-only run of the same deployment.
@@ -218,7 +218,8 @@ def _agreed(judged: Any, drop_fields: bool, force: bool, was: str) -> bool:
     )
 
 
-def _say_dropped(fields: list[str]) -> None:
+def say_dropped(fields: list[str]) -> None:
+    """Print the fields whose values documents lose, if any."""
     if fields:
         say(f"documents that get it lose {', '.join(fields)}", "yellow")
 
@@ -268,7 +269,7 @@ def rollback(
     say(styled(name, "bold") + f" runs {row['code_hash'][:12]} again (deployment {row['deployments']})")
     if answer.returns:
         say("documents that have the withdrawn code revert on their next use")
-        _say_dropped(row["fields_dropped"])
+        say_dropped(row["fields_dropped"])
         say(f"to recover values that the withdrawn code dropped: moot space restore-fields {name}", "dim")
     else:
         say(
