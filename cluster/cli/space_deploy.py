@@ -141,6 +141,8 @@ def deploy(
             say("it keeps the semantics of the release that deployed it; increase its version to use the current ones", "dim")
     for url in urls:
         say(f"open     {url}")
+    if len(urls) > len(hosts or ()):
+        say("only https pages fail over to other nodes, in a browser that trusts the cluster's certificates", "dim")
     return Exit.DONE
 
 
