@@ -554,6 +554,9 @@ class DocumentClasses:
             if do == "answer":
                 annotation = generic_maybe[annotation]
             taken.append(Argument(arg, _PLAIN, annotation=annotation, default=Taken.empty if default is ABSENT else default))
+        optional = [one.default is not Taken.empty for one in taken]
+        if self._semantics >= 4 and optional != sorted(optional):  # Python allows this order only for keyword-only parameters
+            taken = [Argument(one.name, Taken.KEYWORD_ONLY, annotation=one.annotation, default=one.default) for one in taken]
         return tuple(parameters), taken
 
     def _add(self, place: Place, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any) -> None:

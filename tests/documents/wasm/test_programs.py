@@ -171,6 +171,18 @@ def test_the_size_of_a_table_is_readable_since_format_4(bank: Bank) -> None:
     assert "there is no field '#'" in bank.run("look", field="#", key="accounts").error
 
 
+def test_a_required_argument_may_follow_an_optional_one_since_format_4() -> None:
+    args = {"field": {"type": "str", "default": "paid"}, "key": "str"}
+    code = bundle(messages={"look": {"args": args, "result": "str"}}, alarms={"interest": {"args": args}})
+    program = BundleLoader().load(code.encode())
+    compile(python_stub(program.schema(), "bank"), "stub", "exec")
+    bank = Bank()
+    bank.program, bank.instance = program, program.load(DocumentId("bank", "one"), bank.instance.dump())
+    assert bank.run("look", key="").answer == b'"0"'
+    with pytest.raises(InvalidBundle, match="non-default argument"):
+        BundleLoader().load(replace(code, format=3).encode())
+
+
 def test_reads_cost_by_what_they_give_and_have_a_limit(bank: Bank) -> None:
     def steps(size: int) -> int:
         note = [{"op": "put", "path": "/notes/1", "value": "x" * size}]
