@@ -11,7 +11,17 @@ from cluster.cli.output import changing, failure_of, if_json, say, styled
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.cli.space_check import say_doubts
-from cluster.cli.space_deploy import DropFields, Force, Hosts, call_deploy, may_drop, read_bundle, say_dropped, urls_of
+from cluster.cli.space_deploy import (
+    DropFields,
+    Force,
+    Hosts,
+    call_deploy,
+    may_drop,
+    read_bundle,
+    say_dropped,
+    say_urls,
+    urls_of,
+)
 from cluster.command_errors import CommandFailed
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.project_spaces import check_distinct, space_paths
@@ -70,8 +80,7 @@ def deploy(
             say_doubts(space.name, space.bundle, cluster)
     urls = [url for host in hosts or () for url in urls_of(cluster, host.lower())]
     if_json({"spaces": rows, "warnings": warnings, "urls": urls})
-    for url in urls:
-        say(f"open     {url}")
+    say_urls(urls, hosts)
 
 
 def _built(project: Path) -> list[_Space]:

@@ -138,11 +138,16 @@ def deploy(
         deployed = cluster.ask("GetBundle", code_hash=answer.space.code_hash).bundle
         if format_of(deployed) != format_of(bundle):
             say("it keeps the semantics of the release that deployed it; increase its version to use the current ones", "dim")
+    say_urls(urls, hosts)
+    return Exit.DONE
+
+
+def say_urls(urls: list[str], hosts: list[str] | None) -> None:
+    """Print the URLs of the host names."""
     for url in urls:
         say(f"open     {url}")
     if len(urls) > len(hosts or ()):
         say("only https pages fail over to other nodes, in a browser that trusts the cluster's certificates", "dim")
-    return Exit.DONE
 
 
 def urls_of(cluster: Cluster, host: str) -> list[str]:

@@ -10,11 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from cluster.documents.deploy.bundle import from_path
 from cluster.local.local_cluster import LocalCluster
 from tests.cli.terminal import Finished, called, moot
 from tests.cli.test_new import npm_in
+from tests.seeds import stride
 from tests.typescript.project import needs_node
-from tests.web.browser import CHROMIUM, Tab, browsing
+from tests.web.browser import Tab, browsing
 from tests.web.test_development_node import save
 
 pytestmark = pytest.mark.slow
@@ -59,15 +61,18 @@ def test_a_failed_build_deploys_nothing(deploy: Deploy, tmp_path: Path) -> None:
 
 
 @needs_node
-@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
-def test_two_guests_play_the_unchanged_party_template(deploy: Deploy, tmp_path: Path) -> None:
+def test_the_party_template_passes_its_tests_and_is_deployed(deploy: Deploy, tmp_path: Path) -> None:
+    """With `ALL_SEEDS` and in `make fuzz`, two browsers also play it, which is expensive and races the game's countdown."""
     assert called("new", "my_game", "--template", "party", cwd=tmp_path).code == 0
     npm = npm_in(tmp_path / "my_game")
     npm("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
     assert "4 passed" in npm("exec", "vitest", "run")  # the deployment checks the types
     done = deploy("my_game", "--host", "game.localhost", cwd=tmp_path)
     assert done.code == 0, done.out + done.err
-    asyncio.run(play(done.json["urls"][0], tmp_path))
+    assert list(done.json["spaces"]) == ["my_game"]
+    assert b'src="/assets/' in dict(from_path(tmp_path / "my_game").files)["document/static/index.html"]
+    if stride(2) == 1:
+        asyncio.run(play(done.json["urls"][0], tmp_path))
 
 
 async def click(tab: Tab, label: str) -> None:
