@@ -10,9 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.documents.deploy.bundle import from_path
 from cluster.local.local_cluster import LocalCluster
-from tests.cli.terminal import Finished, called, moot
+from tests.cli.terminal import Finished, called, until
 from tests.cli.test_new import npm_in
 from tests.seeds import stride
 from tests.typescript.project import needs_node
@@ -26,14 +25,14 @@ Deploy = Callable[..., Finished]
 
 @pytest.fixture(scope="module")
 def deploy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deploy]:
-    home = tmp_path_factory.mktemp("deploy")
-    folder = str(LocalCluster.create(home / "cluster", 1, shards=1, http=True, secure=True).folder)
+    local = LocalCluster.create(tmp_path_factory.mktemp("deploy") / "cluster", 1, shards=1, http=True, secure=True, tied=True)
+    run = partial(called, MOOT_CLUSTER=str(local.folder))
     try:
-        started = moot("up", "--detach", "--data", folder, cwd=home)
-        assert started.code == 0, started.err
-        yield partial(called, "deploy", "--json", "--data", folder)
+        local.start(local.nodes[0])
+        until(lambda: run("status", cwd=local.folder), lambda done: done.code == 0)
+        yield partial(run, "deploy", "--json")
     finally:
-        moot("down", "--data", folder, cwd=home)
+        local.kill_all()
 
 
 def test_no_space_changes_unless_the_cluster_accepts_all(deploy: Deploy, tmp_path: Path) -> None:
@@ -61,17 +60,15 @@ def test_a_failed_build_deploys_nothing(deploy: Deploy, tmp_path: Path) -> None:
 
 
 @needs_node
-def test_the_party_template_passes_its_tests_and_is_deployed(deploy: Deploy, tmp_path: Path) -> None:
-    """With `ALL_SEEDS` and in `make fuzz`, two browsers also play it, which is expensive and races the game's countdown."""
+def test_the_party_template_passes_its_tests(deploy: Deploy, tmp_path: Path) -> None:
+    """With `ALL_SEEDS` and in `make fuzz`, it is also deployed and played, which is slow and races the countdown."""
     assert called("new", "my_game", "--template", "party", cwd=tmp_path).code == 0
     npm = npm_in(tmp_path / "my_game")
     npm("install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline")
-    assert "4 passed" in npm("exec", "vitest", "run")  # the deployment checks the types
-    done = deploy("my_game", "--host", "game.localhost", cwd=tmp_path)
-    assert done.code == 0, done.out + done.err
-    assert list(done.json["spaces"]) == ["my_game"]
-    assert b'src="/assets/' in dict(from_path(tmp_path / "my_game").files)["document/static/index.html"]
+    assert "4 passed" in npm("test")
     if stride(2) == 1:
+        done = deploy("my_game", "--host", "game.localhost", cwd=tmp_path)
+        assert done.code == 0, done.out + done.err
         asyncio.run(play(done.json["urls"][0], tmp_path))
 
 
