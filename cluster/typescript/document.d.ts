@@ -229,6 +229,11 @@ export interface Ctx {
   ask(who: Principal, request: unknown, then: Answer<any>, within: number): void;
   /** Emits an ephemeral event to the document's current viewers. */
   emit<F extends Fields>(event: Event<F>, ...fields: {} extends F ? [fields?: Empty] : [fields: Values<F>]): void;
+  /**
+   * Deletes the document when this command succeeds. The sender receives the result, and sent messages are still delivered. Watches
+   * end without this command's writes and events. Not available in `construct` and `upgrade`.
+   */
+  delete(): void;
   /** Returns a uniformly distributed integer from 0 to `stop` - 1. */
   random(stop: number): number;
   /** Returns a new array with the items in uniformly random order. */
@@ -439,9 +444,12 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
    * It is not stored, and handlers cannot read it. A document has at most one. `to` restricts who sees it.
    */
   presence<F extends Fields>(of: { value: RecordType<F>; to?: Policy<S> }): Presence<Wire<RecordType<F>>>;
-  /** Declares a handler that runs when a viewer connects or reconnects. */
+  /** Declares a handler that runs once for each connection, when a viewer starts to watch. `ctx.cause` names the connection. */
   connect(of: { run(doc: Values<S>, ctx: Ctx): Nothing }): Part<"connect">;
-  /** Declares a handler that runs when a principal's last connection closes. */
+  /**
+   * Declares a handler that runs once for each connection, when it ends. `ctx.cause` names the connection. Its principal may still
+   * have others, such as a second tab.
+   */
   disconnect(of: { run(doc: Values<S>, ctx: Ctx): Nothing }): Part<"disconnect">;
   /** Declares a GET route at a path relative to the document's URL, such as "/bids/{bidder}". See also `post`. */
   get<const P extends string, A extends Fields = Empty, R = never, W = R>(
@@ -511,6 +519,8 @@ export declare function document<
   onMissing?: "refuse" | "create";
   /** The policy that decides who may list the documents of the space. */
   listing?: Anyone | ((who: Principal) => boolean);
+  /** Deletes a document once it has had no messages or viewers for this many milliseconds, such as `hours(1)`. At least 10 seconds. */
+  deleteAfter?: number;
 }): Document<S, V, T>;
 
 /**

@@ -244,6 +244,10 @@ class _CommandKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_CommandKi
     """
     COMMAND_KIND_IMPORT: _CommandKind.ValueType  # 18
     """The document was created by an import. The payload contains its state."""
+    COMMAND_KIND_RENEW: _CommandKind.ValueType  # 19
+    """The idle period of a document with `delete_after` restarted. The payload states whether the document has viewers."""
+    COMMAND_KIND_EXPIRE: _CommandKind.ValueType  # 20
+    """The document was deleted because it had been idle for its `delete_after`."""
 
 class CommandKind(_CommandKind, metaclass=_CommandKindEnumTypeWrapper):
     """The kind of a command in a document's history."""
@@ -290,6 +294,10 @@ replica diverged.
 """
 COMMAND_KIND_IMPORT: CommandKind.ValueType  # 18
 """The document was created by an import. The payload contains its state."""
+COMMAND_KIND_RENEW: CommandKind.ValueType  # 19
+"""The idle period of a document with `delete_after` restarted. The payload states whether the document has viewers."""
+COMMAND_KIND_EXPIRE: CommandKind.ValueType  # 20
+"""The document was deleted because it had been idle for its `delete_after`."""
 Global___CommandKind: _TypeAlias = CommandKind  # noqa: Y015
 
 class _Remedy:
@@ -2810,6 +2818,7 @@ class DeploySpaceRequest(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     PLAN_FIELD_NUMBER: _builtins.int
     DROP_FIELDS_FIELD_NUMBER: _builtins.int
+    HOSTS_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The space to create or update."""
     bundle: _builtins.bytes
@@ -2832,6 +2841,12 @@ class DeploySpaceRequest(_message.Message):
     def plan(self) -> Global___DeploymentPlan:
         """The documents that receive the code. If unset, all documents do."""
 
+    @_builtins.property
+    def hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Host names at whose root the space's public page is served, in addition to its current ones. Only an operator can add a
+        name. The names are validated first, and assigned once the code is deployed. They do not affect `changed`.
+        """
+
     def __init__(
         self,
         *,
@@ -2843,10 +2858,11 @@ class DeploySpaceRequest(_message.Message):
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         plan: Global___DeploymentPlan | None = ...,
         drop_fields: _builtins.bool = ...,
+        hosts: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle", b"bundle", "check_only", b"check_only", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "plan", b"plan", "settings", b"settings", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle", b"bundle", "check_only", b"check_only", "drop_fields", b"drop_fields", "files", b"files", "force", b"force", "hosts", b"hosts", "plan", b"plan", "settings", b"settings", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import field as dataclass_field
 from dataclasses import make_dataclass
+from datetime import timedelta
 from inspect import Parameter as Taken
 from inspect import Signature
 from typing import Any, Final, TypeVar
@@ -146,6 +147,8 @@ class DocumentClasses:
         """
         newer = [member for member in declared.SINCE_FORMAT_3 if self._semantics < 3 and getattr(self._manifest, member)]
         newer += [member for member in declared.SINCE_FORMAT_4 if self._semantics < 4 and getattr(self._manifest, member)]
+        if self._semantics < 4 and self._manifest.delete_after is not None:
+            newer.append("delete_after")
         self.findings += [((member,), "this member requires a newer bundle format") for member in newer]
 
     def _take_name(self, name: str, *place: str) -> None:
@@ -558,6 +561,9 @@ class DocumentClasses:
             if do == "answer":
                 annotation = generic_maybe[annotation]
             taken.append(Argument(arg, _PLAIN, annotation=annotation, default=Taken.empty if default is ABSENT else default))
+        optional = [one.default is not Taken.empty for one in taken]
+        if self._semantics >= 4 and optional != sorted(optional):  # Python allows this order only for keyword-only parameters
+            taken = [Argument(one.name, Taken.KEYWORD_ONLY, annotation=one.annotation, default=one.default) for one in taken]
         return tuple(parameters), taken
 
     def _add(self, place: Place, name: str, mark: Callable[..., Any], function: Any, taken: list[Taken], answers: Any) -> None:
@@ -586,6 +592,8 @@ class DocumentClasses:
             **self._body,
         }
         options: dict[str, Any] = {name: getattr(manifest, name) for name in ("version", "on_missing", "page", "space")}
+        if manifest.delete_after is not None:
+            options["delete_after"] = timedelta(milliseconds=manifest.delete_after)
         cls: Any = DocumentType(manifest.document, (Document,), body, guests=manifest.guests, **options)
         return cls  # type: ignore[no-any-return]
 
