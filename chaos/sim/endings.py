@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 SHARE: Final = 0.2
 """Share of the seeds with erasures that have this phase."""
 SOURCE: Final = Path(__file__).parent / "documents" / "party.py"
-WATCHED: Final = ("lobby", "left0", "left1")
+WATCHED: Final = ("hall", "left0", "left1")
 """The first is watched to the end, and receives the messages of the documents that delete themselves."""
 ROUNDS: Final = 4
 VIEWER: Final = 900
@@ -61,7 +61,7 @@ class Endings(FinalPhase):
 
     def run(self) -> None:
         """Run the phase. Raises Violation."""
-        world, (lobby, *left) = self._world, WATCHED
+        world, (hall, *left) = self._world, WATCHED
         self._detach_checkers()
         world.observers[Observer.turned].append(self._expiries)
         self._decide("deploy", {"space": SPACE, "bundle": base64.b64encode(from_path(SOURCE).encode()).decode()})
@@ -74,14 +74,14 @@ class Endings(FinalPhase):
         for number in range(ROUNDS):
             self._create(f"idle{number}")
             self._ask(Kind.CREATE, f"finished{number}", b"{}")
-            self._ask(Kind.SEND, f"finished{number}", msgspec.json.encode({"to": lobby}), "finish")
+            self._ask(Kind.SEND, f"finished{number}", msgspec.json.encode({"to": hall}), "finish")
             self._crash(self._source.choice((5.0, PERIOD_MS / 4)))
             if left and self._source.random() < 0.5:
                 viewer.leave(left.pop())
-        self._await(lambda: [f"{key} has not expired" for key in self._expiries.used_ms if key not in (lobby, *left)])
-        if (cheers := msgspec.json.decode(self._ask(Kind.READ, lobby, b"").payload)["cheers"]) != ROUNDS:
+        self._await(lambda: [f"{key} has not expired" for key in self._expiries.used_ms if key not in (hall, *left)])
+        if (cheers := msgspec.json.decode(self._ask(Kind.READ, hall, b"").payload)["cheers"]) != ROUNDS:
             raise Violation("endings", f"{ROUNDS} documents sent a last message, but {cheers} arrived")
-        for key in (lobby, *left):
+        for key in (hall, *left):
             viewer.leave(key)
         self._await(lambda: [f"{key} has not expired" for key in self._expiries.used_ms])
         world.marks["documents_expired"] += 1

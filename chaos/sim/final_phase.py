@@ -33,7 +33,7 @@ class FinalPhase:
     def _detach_checkers(self) -> None:
         """Stop the checkers that follow the workload's documents."""
         world = self._world
-        kept = (world.consensus, world.commands, world.replicas, world.story)  # the story connects restarted nodes
+        kept = (world.consensus, world.commands, world.replicas, world.story, world.routers)  # the last two connect nodes
         for observers in world.observers.values():
             observers[:] = [each for each in observers if each in kept]
 

@@ -112,7 +112,7 @@ def stored(world: World, *families: Family) -> int:
 
 
 def hold_parties(world: World, client: Client, keys: list[str]) -> None:
-    """Create and use rooms, and wait until they have ended and their retention has passed."""
+    """Create and use rooms, and wait until their retention has passed. The last one deletes itself, and the others expire."""
     before = stored(world, Family.HISTORY)
     for start in range(0, len(keys), 100):
         guest, some = world.client(client.node.name), keys[start : start + 100]
@@ -120,12 +120,12 @@ def hold_parties(world: World, client: Client, keys: list[str]) -> None:
             [guest.operation(Kind.CREATE, key, space=SPACE) for key in some],
             [guest.operation(Kind.WATCH, key, credit=1000, space=SPACE) for key in some],
             [guest.operation(Kind.SEND, key, "cheer", space=SPACE) for key in some],
-            [guest.operation(Kind.SEND, key, "finish", {"to": some[0]}, space=SPACE) for key in some[1::10]],
+            [guest.operation(Kind.SEND, key, "finish", {"to": keys[0]}, space=SPACE) for key in some if key == keys[-1]],
         ):
             guest.submit_all(*operations)
             assert [guest.reply_to(each.id).failure for each in operations] == [None] * len(operations)
         guest.node.driver.close_stream(guest.node.clients.pop(guest.number).number)
-    assert client.result(Kind.QUERY, "", "Parties", b"", space=SPACE)["documents"] == 0.9 * len(keys)
+    assert client.result(Kind.QUERY, "", "Parties", b"", space=SPACE)["documents"] == len(keys) - 1
     world.run(PERIOD_MS + 3_000)
     assert [(len(cache), cache.size_bytes) for cache in caches(world)] == [(0, 0)] * 3
     assert listed(client) == 0
@@ -135,6 +135,7 @@ def hold_parties(world: World, client: Client, keys: list[str]) -> None:
     for node in world.others():
         node.marker.ran.clear()
         node.engine.sync()
+    key_hash.cache_clear()  # a bounded cache of recent keys
     gc.collect()
 
 
@@ -143,12 +144,12 @@ def test_expired_rooms_leave_nothing_behind() -> None:
     documents = (Family.RECORDS, Family.HISTORY, Family.WAITS)
     hold_parties(world, client, [f"first{number}" for number in range(10)])  # which fills the caches of code
     rows, disk, blocks = stored(world, *documents), stored(world, *Family), sys.getallocatedblocks()
-    hold_parties(world, client, [f"room{number}" for number in range(10_000 // stride(50))])
-    print(rows, disk, stored(world, *Family), sys.getallocatedblocks() - blocks)
+    count = 10_000 // stride(100)
+    hold_parties(world, client, [f"room{number}" for number in range(count + 1)])
     assert (stored(world, *documents), stored(world, Family.WAITS)) == (rows, 0)
     assert stored(world, *Family) < disk + 100, "only counters have grown"
     assert sum(map(len, caches(world))) == 0
-    assert sys.getallocatedblocks() < blocks + 5_000, "only bounded statistics remain"
+    assert sys.getallocatedblocks() < blocks + 500 + count // 2, "no object remains per room"
 
 
 def test_a_feed_continues_across_a_purge() -> None:

@@ -40,7 +40,7 @@ class Purses:
     def purse(self, key: str, frozen: str) -> Any:
         first = {f"bank/{key}": Item((1, 2, 1), f"bank/{key}", "take", b"{}")}
         named = {"id": DocumentId("purse", key), "code_hash": b"", "frozen": frozen, "applied_through": 2}
-        return SimpleNamespace(**named, heard=None, sends=True, first_items=lambda: first, items_news=lambda: None)
+        return SimpleNamespace(**named, heard=None, ended_ms=0, sends=True, first_items=lambda: first, items_news=lambda: None)
 
     def peek(self, space: str, key: str) -> Any:
         return self.memory.get(key)
