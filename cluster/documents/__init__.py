@@ -12,6 +12,7 @@ stores the outcomes. It depends only on the types in that file.
     views/              per-viewer views and deltas
     state/              typed fields, tracked writes, rollback and patches
     sandbox/            the instrumentation that meters author code, and the builtins available to that code
+    local_time/         time zones from the rules in a bundle, and cron schedules
     portable/           replacements for interpreter behaviour that differs between Python versions
     wasm/               builds document classes from the manifests of WebAssembly bundles
     meter.py            the execution budget of the running command

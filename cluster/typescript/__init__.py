@@ -9,6 +9,7 @@ reading.js     the state as seen by read-only code
 others.js      links and access to other documents
 splice.js      computes the changed range of a long string
 call.js        the current call's clock, random numbers and log
+zones.js       time zones
 languages.js   `localeCompare` and other locale-dependent functions
 
 build.js       builds a document's program and manifest

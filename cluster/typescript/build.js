@@ -40,6 +40,7 @@ async function build(folder) {
   const { manifest, parts } = described(loaded, places, {
     document: stem.split(/[^A-Za-z0-9]+/).map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join(""),
     module: program,
+    ...(text.includes('mootRead("-zone"') && { time_zones: true }), // esbuild drops zones.js unless the document uses it
     ...(existsSync(join(folder, PAGE)) && { page: PAGE }),
   });
   const written = `${JSON.stringify(manifest, null, 2)}\n`;

@@ -44,6 +44,10 @@ export function contextOf(names) {
     after: (ms, alarm, args, options) => arm({ do: "after", ms: milliseconds(ms) }, alarm, args, options),
     every: (ms, alarm, args, options) => arm({ do: "every", ms: milliseconds(ms) }, alarm, args, options),
     at: (time, alarm, args, options) => arm({ do: "at", time: milliseconds(+time) }, alarm, args, options),
+    cron(expression, alarm, args, { zone, ...options } = {}) {
+      if (zone !== undefined && typeof zone?.name !== "string") throw new TypeError(`the zone must be a timeZone(name), not ${shown(zone)}`);
+      arm({ do: "cron", expression, zone: zone?.name ?? null }, alarm, args, options);
+    },
     cancel: (what) => tell(typeof what === "string" ? { do: "cancel", id: what } : { do: "cancel", call: nameOf(what, "alarm", "answer") }),
     ask: (of, request, then, within) =>
       tell({ do: "ask", of, request: jsonOf(request), then: nameOf(then, "answer"), within: milliseconds(within) }),

@@ -185,11 +185,48 @@ export declare const days: (count: number) => number;
 
 /** The arguments of a call. An empty set is not `{}`, which would accept any object, including misplaced options. */
 type Exactly<A extends Fields> = [keyof A] extends [never] ? Record<string, never> : Given<A>;
-type Args<A extends Fields> = {} extends Given<A> ? [args?: Exactly<A>, options?: AlarmOptions] : [args: Given<A>, options?: AlarmOptions];
+type Args<A extends Fields, O = AlarmOptions> = {} extends Given<A> ? [args?: Exactly<A>, options?: O] : [args: Given<A>, options?: O];
 export interface AlarmOptions {
   /** An ID for the alarm, which replaces any pending alarm with the same ID. Alarms without an ID do not replace each other. */
   id?: string;
 }
+export interface CronOptions extends AlarmOptions {
+  /** The time zone of the expression. The default is UTC. */
+  zone?: TimeZone;
+}
+
+/** The date and time that a zone's clocks show. */
+export interface LocalTime {
+  year: number;
+  /** From 1 to 12. */
+  month: number;
+  day: number;
+  /** From 1 (Monday) to 7 (Sunday). */
+  weekday: number;
+  hour: number;
+  minute: number;
+  second: number;
+  millisecond: number;
+  /** The milliseconds east of UTC. */
+  offset: number;
+  /** For example, "CEST". */
+  abbreviation: string;
+}
+/** A time zone. Its methods work in handlers and views, and throw a RangeError if the zone does not exist. */
+export interface TimeZone {
+  readonly name: string;
+  /** Converts an instant to local time. */
+  local(time: Date): LocalTime;
+  /**
+   * Converts local time to an instant. Fields overflow, so `day: day + 1` is always the next day. A skipped time moves forward by the
+   * length of the gap. A repeated time means its first occurrence, unless `offset` is that of the second.
+   */
+  instant(local: Pick<LocalTime, "year" | "month" | "day"> & Partial<LocalTime>): Date;
+}
+/** The time zone with an IANA name, such as "Europe/Berlin". Its rules are deployed with the code. */
+export declare function timeZone(name: string): TimeZone;
+/** Whether a time zone has this name. Use it to validate a user's setting. */
+export declare function isTimeZone(name: string): boolean;
 
 type SendArgs<A extends Fields, R> = {} extends Given<A>
   ? [args?: Exactly<A>, options?: SendOptions<R>]
@@ -223,6 +260,8 @@ export interface Ctx {
   /** Schedules an alarm to fire repeatedly at the given interval. */
   every<A extends Fields>(ms: number, alarm: Alarm<A>, ...args: Args<A>): void;
   at<A extends Fields>(time: Date, alarm: Alarm<A>, ...args: Args<A>): void;
+  /** Schedules an alarm to fire whenever the time matches a cron expression, such as "0 9 * * mon-fri". */
+  cron<A extends Fields>(expression: string, alarm: Alarm<A>, ...args: Args<A, CronOptions>): void;
   /** Cancels all pending calls of an alarm, all pending asks for an answer handler, or the item with the given ID. */
   cancel(what: Alarm<any> | Answer<any> | string): void;
   /** Sends an ask to a principal, such as an external worker. `then` receives the answer, or null after `within` milliseconds. */
@@ -408,7 +447,7 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
     allow?: Policy<S>;
     run(doc: Values<S>, ctx: Ctx, args: Values<A>): Result<NoInfer<R>>;
   }): Message<A, R, W>;
-  /** Declares an alarm handler, which `ctx.after`, `ctx.every` or `ctx.at` schedules. */
+  /** Declares an alarm handler, which `ctx.after`, `ctx.every`, `ctx.cron` or `ctx.at` schedules. */
   alarm<A extends Fields = Empty>(of: { args?: A; run(doc: Values<S>, ctx: Ctx, args: Values<A>): Nothing }): Alarm<A>;
   /** Declares a handler that receives the answer to `ctx.ask`. */
   answer<T>(of: { value: Type<T, unknown>; run(doc: Values<S>, ctx: Ctx, value: NoInfer<T> | null): Nothing }): Answer<T>;

@@ -7,6 +7,7 @@ import { linkTo } from "./others.js";
 import { bool, declared, dict, maybe, str } from "./values.js";
 
 export { space } from "./others.js";
+export { isTimeZone, timeZone } from "./zones.js";
 export {
   bigint, blob, bool, date, datetime, days, decimal, dict, duration, float, hours, int, list, literal, maybe, minutes, principal,
   record, seconds, set, str, table, tally, text, uuid,

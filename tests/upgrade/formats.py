@@ -567,6 +567,15 @@ def _items() -> Iterator[Format]:
     yield _packed("item question", PEER, "cluster.shard.messages.items:Question")
 
 
+def _local_time() -> Iterator[Format]:
+    """The time zone rules of a bundle, and the schedule of an alarm."""
+    try:
+        yield _packed("time zone rules", BUNDLE, "cluster.documents.local_time.rules:Database")
+        yield _json("cron call", RECORD, at("cluster.documents.handlers.cron_calls:CronCall"))
+    except AttributeError:
+        return  # 0.3.0 had no time zones
+
+
 def _sums() -> Iterator[Format]:
     """What nodes send documents for the clients that add to their tallies."""
     try:
@@ -748,6 +757,7 @@ def formats() -> list[Format]:
         _packed("heir of a split", STORE, "cluster.shard.persistence.split_data:SplitChild"),
         _packed("document", RECORD, "cluster.shard.model.document:DocumentCheckpoint"),
         _packed("bundle", BUNDLE, "cluster.documents.deploy.bundle:_Wire"),
+        *_local_time(),
         *_archive(),
         *_archived_files(),
         *_secure(),

@@ -28,7 +28,9 @@ SYSTEM_DOCUMENT = (
 )
 """The system document and the modules that it calls. Any of their strings may become an answer or a part of its state."""
 
-HANDLER_RUNTIME = tuple(f"documents/{package}/*.py" for package in ("state", "sandbox", "handlers", "http", "portable"))
+HANDLER_RUNTIME = tuple(
+    f"documents/{package}/*.py" for package in ("state", "sandbox", "handlers", "http", "portable", "local_time")
+)
 """The modules that run inside a handler, which can catch their exceptions."""
 
 OUTSIDE_HANDLERS = ("documents/state/operator_patch.py", "documents/state/patch.py")
@@ -42,7 +44,7 @@ PARTS_OF_REFUSALS = {
 }
 """Code that builds parts of a `BadRequest` message: a function, or the whole module."""
 
-READABLE = {"KeyError", "AssertionError", "StopIteration", "InvalidName", "BadRequest", "FlowBlocked"}
+READABLE = {"KeyError", "AssertionError", "StopIteration", "InvalidName", "BadRequest", "FlowBlocked", "ZoneInfoNotFoundError"}
 """Exceptions whose message a handler can always read."""
 
 

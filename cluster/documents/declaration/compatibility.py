@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from cluster.documents.declaration.declaration import NO_CONSTRUCT
 from cluster.documents.declaration.schema import document_schema
 from cluster.documents.handlers.alarms import KEPT_CLASS
+from cluster.documents.local_time.zones import NEEDED_ZONE
 from cluster.documents.state import StateType, state_type
 from cluster.documents.state.conversion import (
     PARTS,
@@ -299,12 +300,18 @@ def _parameters_refused(old: Channel, new: Channel) -> list[Change]:
 
 
 def handlers_gone(armed: Iterable[str], new: Declaration) -> list[Change]:
-    """Find the handlers of pending alarms and asks, and the awaits of suspended flows, that `new` does not have."""
+    """Find the handlers, awaits and time zones that pending alarms, asks and flows need, but that `new` does not have."""
     known = new.handlers
     gone = sorted(name for name in set(armed) if name not in known and not name.startswith(KEPT_CLASS))
-    return [
-        Change(name, "armed", f"handler {name} was removed, but pending work still needs it", _keep(name, new)) for name in gone
+    changes = [
+        Change(name, "armed", f"handler {name} was removed, but pending work still needs it", _keep(name, new))
+        for name in gone
+        if not name.startswith(NEEDED_ZONE)
     ]
+    if zone := next((name for name in gone if name.startswith(NEEDED_ZONE)), ""):
+        instead = "upgrade the package tzdata" if new.zones.rules else "keep using time zones until that work has finished"
+        changes.append(Change("", "armed", f"the code has no rules for the time {zone}, which pending work needs", instead))
+    return changes
 
 
 def _keep(name: str, new: Declaration) -> str:

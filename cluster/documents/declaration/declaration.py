@@ -18,6 +18,7 @@ from cluster.documents.declaration.stateless_gate import StatelessGate
 from cluster.documents.execution.blobs import BlobFields
 from cluster.documents.handlers.connections import do_nothing
 from cluster.documents.http.routes import Routes
+from cluster.documents.local_time.zones import NEEDED_ZONE, NO_ZONES, Zones
 from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.documents.state import Event, FieldSpec, Record, Refused
 from cluster.documents.views.parts import Source
@@ -97,6 +98,7 @@ class Declaration:
     documents: tuple[type[Document], ...] = ()
     """The bundle's document classes, excluding bases and dependencies. Each can have its own space."""
     routes: Routes = field(default_factory=Routes)
+    zones: Zones = NO_ZONES
     events: tuple[type[Event], ...] = ()
     presence: PresenceField | None = None
     flows: dict[str, FlowDeclaration] = field(default_factory=dict)
@@ -114,7 +116,8 @@ class Declaration:
     @property
     def handlers(self) -> frozenset[str]:
         """The names that a pending alarm, ask or flow can refer to."""
-        return frozenset(self.alarms) | frozenset(self.answers) | self.steps.keys()
+        zones = (NEEDED_ZONE + name for name in self.zones.rules)
+        return frozenset((*self.alarms, *self.answers, *self.steps, *zones))
 
     @property
     def steps(self) -> dict[str, StepDeclaration]:

@@ -167,7 +167,7 @@ class _On:
     def alarm(self, handler: F) -> F:
         """Handles an alarm: `(self, ctx, ...)`.
 
-        Schedule the alarm with `ctx.after`, `ctx.at` or `ctx.every`. Clients cannot call the handler.
+        Schedule the alarm with `ctx.after`, `ctx.at`, `ctx.every` or `ctx.cron`. Clients cannot call the handler.
         """
         return marked(handler, Mark("alarm"))
 

@@ -32,6 +32,7 @@ from cluster.documents.declaration.presence import Presence
 from cluster.documents.handlers.context import Command, Context, Maybe, Random
 from cluster.documents.handlers.flow_calls import Cancelled
 from cluster.documents.http.requests import BadRequest, Request, Response
+from cluster.documents.local_time.zones import NO_ZONES
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.sandbox import standard_library
@@ -44,6 +45,7 @@ from cluster.documents.sandbox.format_1 import named_as_in_format_1
 from cluster.documents.sandbox.formatting import escape_html, quote
 from cluster.documents.sandbox.tables_in_text import CSV, IO
 from cluster.documents.sandbox.text_wrapping import TEXTWRAP
+from cluster.documents.sandbox.time_zones import zoneinfo_names
 from cluster.documents.sandbox.type_makers import TYPING_COLLECTIONS, TypedDict
 from cluster.documents.state import Blob, Event, OrderedSet, Record, Refused, StaleEdit, Table, Tally, Text, latest
 from cluster.errors import InvalidName
@@ -151,6 +153,7 @@ NAMES: Final[dict[str, Mapping[str, object]]] = {
     | _from(typing, PROTOCOLS),
     "urllib.parse": {"quote": quote},
     "uuid": {"UUID": AuthorUuid},
+    "zoneinfo": zoneinfo_names(NO_ZONES),  # importer.py binds these names to the rules of each bundle
 }
 for _held in NAMES.values():
     for _name, _value in _held.items():
@@ -188,7 +191,7 @@ _SINCE_2: Final[dict[str, frozenset[str]]] = {
 SINCE: Final = {
     2: _SINCE_2,
     3: {"moot": frozenset(AUTHOR_NAMES), "cluster": frozenset({"Cancelled"})},
-    4: dict.fromkeys(("moot", "cluster"), frozenset({"Context"})),
+    4: dict.fromkeys(("moot", "cluster"), frozenset({"Context"})) | {"zoneinfo": frozenset(NAMES["zoneinfo"])},
 }
 """The names that each bundle format added."""
 

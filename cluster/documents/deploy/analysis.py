@@ -29,6 +29,7 @@ from cluster.documents.deploy.stored_twice import StoredAgain, stored_again
 from cluster.documents.deploy.subclasses import StoredNew, stored_new
 from cluster.documents.deploy.used_names import names_used, only_after_sends
 from cluster.documents.http.static_files import StaticFile, static_files
+from cluster.documents.local_time.zones import Zones
 from cluster.documents.portable.truth import reaches_not_implemented
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.sandbox.flows import flows_in, lower, plain, records_in
@@ -74,6 +75,7 @@ class Analysis:
     after_sends: frozenset[str]
     waits: bool
     static_files: dict[str, StaticFile]
+    zones: Zones
     uses: Uses | None
     classes: Mapping[tuple[str, str], WrittenClass]
 
@@ -163,6 +165,7 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
         after_sends=only_after_sends(run.values()),
         waits=bool(flows),
         static_files=static_files(bundle.files, entry.partition(".")[0]),
+        zones=bundle.zones(),
         uses=uses,
         classes=_written(sources),
     )

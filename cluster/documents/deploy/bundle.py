@@ -24,6 +24,9 @@ from cluster.documents.deploy import vendoring
 from cluster.documents.deploy.project_files import is_authors
 from cluster.documents.deploy.vendoring import module_name
 from cluster.documents.http.static_files import STATIC, is_static
+from cluster.documents.local_time.packing import installed_rules
+from cluster.documents.local_time.rules import RULES_FILE, Database
+from cluster.documents.local_time.zones import NO_ZONES, Zones
 from cluster.documents.meter import SEMANTICS
 from cluster.documents.wasm.packing import MODULE_BYTES_MAX, packed
 from cluster.documents.wasm.source_map import BUILD, MAP
@@ -88,6 +91,16 @@ class Bundle:
         named = {path for path, _ in self.files} & {f"{name}.json", f"{name}.py", f"{name}/__init__.py"}
         return f"{name}.json" if named == {f"{name}.json"} else ""
 
+    def zones(self) -> Zones:
+        """Decode the bundle's time zone rules. Raises InvalidBundle."""
+        content = dict(self.files).get(RULES_FILE)
+        if content is None or self.format < 4:
+            return NO_ZONES
+        try:
+            return Zones(msgspec.msgpack.decode(content, type=Database).zones)
+        except UNDECODABLE as error:
+            raise InvalidBundle(f"{RULES_FILE} does not contain valid time zone rules: {error}") from None
+
     def modules(self) -> Iterator[tuple[str, str, bytes]]:
         """Yield (module name, path, source) for every Python file."""
         for path, content in self.files:
@@ -123,7 +136,7 @@ def code_hash(data: bytes) -> bytes:
 
 def from_source(source: str, *, name: str = "document", entry: str = "") -> Bundle:
     """Create a bundle with a single module."""
-    return Bundle(entry or name, ((f"{name}.py", source.encode()),))
+    return Bundle(entry or name, _with_zone_rules({f"{name}.py": source.encode()}))
 
 
 def from_path(path: Path, *, entry: str = "") -> Bundle:
@@ -146,10 +159,21 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
         if kind not in (".py", ".json"):
             raise InvalidBundle(f"{path} does not have a .py extension: rename it to {path.stem.partition('.')[0]}.py")
         found = _with_module(path) if kind == ".json" else _with_helpers(path)
-        return Bundle(entry or f"{path.stem}{cls}", tuple(sorted(found.items())))
+        return Bundle(entry or f"{path.stem}{cls}", _with_zone_rules(found))
     found = _files(path, PurePosixPath(path.name))
     found |= vendoring.vendored(vendoring.requirements(path), found)
-    return Bundle(entry or f"{path.name}{cls}", tuple(sorted(found.items())))
+    return Bundle(entry or f"{path.name}{cls}", _with_zone_rules(found))
+
+
+def _with_zone_rules(files: dict[str, bytes]) -> tuple[tuple[str, bytes], ...]:
+    """Return the files in order, with the time zone rules if a module imports `zoneinfo`."""
+    if any(
+        "zoneinfo" in vendoring.imported(source, module_name(path), package=path.endswith("/__init__.py"))
+        for path, source in files.items()
+        if path.endswith(".py") and not is_static(path) and b"zoneinfo" in source
+    ):
+        files = files | {RULES_FILE: installed_rules()}
+    return tuple(sorted(files.items()))
 
 
 def split_class(path: Path) -> tuple[Path, str]:
@@ -175,7 +199,7 @@ def classes_as_typed(path: Path) -> Iterator[None]:
 
 
 def _with_module(manifest: Path) -> dict[str, bytes]:
-    """Collect a manifest, its WebAssembly module, the source maps of both, and `static/` if it names a page.
+    """Collect a manifest, its WebAssembly module, the source maps of both, and `static/` and zone rules if it needs them.
 
     The rest of the manifest is validated at load time.
     """
@@ -189,6 +213,8 @@ def _with_module(manifest: Path) -> dict[str, bytes]:
         return found
     if plain and (manifest.parent / named).is_file():
         found[named] = packed(_read(manifest.parent / named, MODULE_BYTES_MAX))
+    if members.get("time_zones"):
+        found[RULES_FILE] = installed_rules()
     if members.get("page"):
         found |= _files(manifest.parent / STATIC, PurePosixPath(manifest.stem, STATIC))
     for path in (named, manifest.name):

@@ -12,6 +12,7 @@ from __future__ import annotations
 import ast
 import linecache
 import sys
+from functools import cached_property
 from types import CodeType, ModuleType
 from typing import Any, TypeVar
 
@@ -19,6 +20,7 @@ from cluster.documents.deploy import allowed_modules
 from cluster.documents.deploy.analysis import Analysis, filename_of, namespace_of
 from cluster.documents.handlers import flows
 from cluster.documents.sandbox import author_builtins
+from cluster.documents.sandbox.time_zones import zoneinfo_names
 from cluster.documents.source import declared_by, walk
 
 ClassT = TypeVar("ClassT")
@@ -44,6 +46,7 @@ class BundleModules:
         self._code = analysis.code
         self._lines: dict[str, dict[str, list[tuple[int, dict[str, int]]]]] = {}
         self._semantics = bundle.format
+        self._zones = analysis.zones
         self._builtins = author_builtins.table(self._import, bundle.format) | (flows.BUILTINS if analysis.waits else {})
         self.root = ModuleType(self.namespace)
         self.root.__path__ = []
@@ -156,7 +159,15 @@ class BundleModules:
         allowed = allowed_modules.module(name, self._semantics)
         if allowed is None:
             raise ImportError(f"{name} is not available to documents")
-        return allowed
+        return self._zoneinfo if name == "zoneinfo" else allowed
+
+    @cached_property
+    def _zoneinfo(self) -> ModuleType:
+        if not self._zones.rules:
+            raise ImportError("the bundle has no time zone rules")
+        module = ModuleType("zoneinfo")
+        vars(module).update(zoneinfo_names(self._zones))
+        return module
 
     def _absolute(self, name: str, module: dict[str, Any], level: int) -> str:
         own = str(module["__name__"]).removeprefix(f"{self.namespace}.").split(".")

@@ -124,7 +124,7 @@ _DIFFERING: Final = (
     Explanation(
         "platform",
         "The machine's locale, time zone and Unicode tables",
-        "UTC, or a UTC offset that the client sends; format times as in `f'{ctx.now:%H:%M}'`",
+        "UTC, or an explicit `ZoneInfo`; format times as in `f'{ctx.now:%H:%M}'`",
         "Replicas run on machines whose settings and tables differ.",
         _stage("self.notes.append(str(ctx.now.astimezone()))"),
         _stage("self.notes.append(f'{ctx.now:%A, %H:%M}')"),

@@ -36,12 +36,7 @@ def _all(names: str, code: str, reason: str, replacement: str) -> dict[str, _Why
 
 MODULES: Final[dict[str, _Why]] = (
     _all("time sched calendar", "ambient-time", "reads the clock", "use ctx.now")
-    | _all(
-        "zoneinfo",
-        "platform",
-        "depends on the time zones that are installed on each node",
-        "store UTC and convert it in the client, or take the offset as a parameter",
-    )
+    | _all("zoneinfo", "platform", "requires bundle format 4", "deploy with release 0.4 or later")
     | _all(
         "hmac",
         "secrets",

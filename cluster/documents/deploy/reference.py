@@ -69,6 +69,7 @@ _GUIDES: Final = {
     "measure": "queries.md#aggregates",
     "measure.index": "queries.md#indexes",
     "Command.after": "time.md",
+    "Command.cron": "time.md#cron-schedules",
     "Command.ask": "asking.md",
     "Command.emit": "presence.md#events",
     "Command.send": "together.md#messages",

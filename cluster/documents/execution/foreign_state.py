@@ -12,8 +12,11 @@ import msgspec
 from cluster.decoding import UNDECODABLE
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.alarms import ALARMS_FIELD, ASKS_FIELD, EPOCH_MS_MAX, EVERY_MIN
+from cluster.documents.handlers.cron_calls import CRON, decode_cron_call
 from cluster.documents.handlers.links import LINKS_FIELD
 from cluster.documents.handlers.outbox import OUTBOX_FIELD, made_id
+from cluster.documents.local_time.cron import Cron
+from cluster.documents.local_time.zones import Zones
 from cluster.documents.runtime import Program
 from cluster.errors import InvalidName, InvalidRequest, StorageDamaged
 from cluster.ids import DocumentId
@@ -28,7 +31,7 @@ def adopted(program: Program, document: DocumentId, state: bytes) -> bytes:
             if name not in fields and (spec.has_default or not name.startswith("-")):
                 raise ValueError(f"the field {name} is missing")
         program.load(document, state)
-        _check_pending(fields)
+        _check_pending(fields, program.declaration.zones)
     except (StorageDamaged, InvalidName) as error:  # the request is invalid, and this node's storage is fine
         raise InvalidRequest(f"invalid state: {error.message}") from None
     except (*UNDECODABLE, ValueError, TypeError, KeyError) as error:
@@ -42,12 +45,18 @@ def adopted(program: Program, document: DocumentId, state: bytes) -> bytes:
     return msgspec.msgpack.encode(fields)
 
 
-def _check_pending(fields: dict[str, Any]) -> None:
+def _check_pending(fields: dict[str, Any], zones: Zones) -> None:
     """Check the properties of pending work that the types of its fields do not guarantee."""
     for id, alarm in fields.get(ALARMS_FIELD, {}).items():
         msgspec.json.decode(alarm["arguments"], type=dict)
         _check_time(id, alarm["due"])
-        if alarm["every"] and not EVERY_MIN.total_seconds() * 1000 <= alarm["every"] <= EPOCH_MS_MAX:
+        if alarm["every"] == CRON:
+            call = decode_cron_call(alarm["arguments"])
+            msgspec.json.decode(call.arguments, type=dict)
+            Cron(call.expression)
+            if call.zone and call.zone not in zones.rules:
+                raise ValueError(f"the code has no rules for the time zone of alarm {id}")
+        elif alarm["every"] and not EVERY_MIN.total_seconds() * 1000 <= alarm["every"] <= EPOCH_MS_MAX:
             raise ValueError(f"the interval of alarm {id} is out of range")
     for id, ask in fields.get(ASKS_FIELD, {}).items():
         msgspec.json.decode(ask["request"])

@@ -74,6 +74,8 @@ def upgrade(
             instance.take((name, convert(previous.raw(taken.sources[name]))) for name, convert in taken.conversions.items())
         if instance.pending is not None and instance.pending.flows is not None:
             instance.pending.flows.take_over(lambda place: place_after(place, old, new, taken.sources), invocation.now_ms)
+        if instance.pending is not None and old.zones.rules:
+            instance.pending.adopt_zone_rules(old.zones)
         hooks = [hook for since, hook in sorted(new.upgrades.items()) if since >= old.version]
         for place, (hook, _) in enumerate(itertools.groupby(hooks)):  # a hook that covers several versions runs once
             if hook.takes_before:

@@ -2,6 +2,7 @@
 
 context.py       Command (`ctx`): the sender, time, random numbers, ids, and the entry points to the modules below
 alarms.py        alarms (`ctx.after`, `at`, `every`) and asks (`ctx.ask`): pending handler calls
+cron_calls.py    the stored form of an alarm with a cron schedule (`ctx.cron`)
 flow_calls.py    the methods that start flows and wait in them (`ctx.start`, `ctx.sleep`, `ctx.all`)
 flows.py         the flow runtime, which stores a workflow as data at each await and resumes it
 flow_status.py   the status of flows, for operators

@@ -23,9 +23,11 @@ import msgspec
 from cluster.documents import canonical_json
 from cluster.documents.declaration.messages import bound
 from cluster.documents.handlers.connections import CONNECTIONS_FIELD
+from cluster.documents.handlers.cron_calls import CRON, CronCall, decode_cron_call
 from cluster.documents.handlers.links import WOKEN_FIELD
 from cluster.documents.handlers.open_asks import ASK_BYTES, OpenAsks
 from cluster.documents.handlers.outbox import MADE_ID, OUTBOX_FIELD
+from cluster.documents.local_time.zones import NEEDED_ZONE, Zones
 from cluster.documents.meter import METER, charge, charge_items
 from cluster.documents.runtime import (
     ALARM_CHANNEL,
@@ -78,8 +80,8 @@ class Alarm(Record):
     """A scheduled alarm, as stored in the document's state.
 
     due: the deadline, in Unix milliseconds.
-    every: the interval in milliseconds, or 0 for a one-shot alarm.
-    arguments: the handler's arguments, as canonical JSON.
+    every: the interval in milliseconds, 0 for a one-shot alarm, or `CRON`.
+    arguments: the handler's arguments, as canonical JSON. For a cron alarm, an encoded `CronCall`.
     """
 
     handler: str
@@ -130,6 +132,8 @@ class _HeldAlarm(msgspec.Struct):
 
     handler: str
     due: int
+    every: int = 0
+    arguments: bytes = b""
 
 
 class _HeldAsk(msgspec.Struct):
@@ -159,8 +163,8 @@ class Waits:
 
     due_ms: the earliest deadline of an alarm or ask, or None if there is none.
     asked: the principals with open asks, sorted.
-    handlers: the handlers that will be called, and the names that flows depend on (see `needed_by`). The document cannot be
-    upgraded to code that is missing any of them.
+    handlers: the handlers that will be called, the time zones of alarms, and the names that flows depend on (see `needed_by`).
+    The document cannot be upgraded to code that is missing any of them.
     connected: whether the document has open connections.
     woken: whether the node must keep the document's links up to date even while the document is not in memory.
     sends: whether its outbox has undelivered messages.
@@ -197,14 +201,23 @@ def waits_of(state: bytes) -> Waits:
     asked = tuple(sorted({ask.to for ask in held.asks.values()}))
     handlers = frozenset([*[item.handler for item in items], *[item.then for item in held.outbox.values() if item.then]])
     handlers -= {""}  # undo asks have no handler
+    handlers |= _zones_needed(held.alarms.values())
     if held.flows:
         handlers |= needed_by((flow.at, flow.classes) for flow in held.flows.values())
     return Waits(due_ms, asked, handlers, bool(held.connections), held.woken, bool(held.outbox))
 
 
 def needed_by(flows: Iterable[tuple[str, Iterable[str]]]) -> frozenset[str]:
-    """Return the names that code must define to resume these flows: their awaits, and the classes of their variables."""
-    return frozenset(name for at, classes in flows for name in (at, *(KEPT_CLASS + each for each in classes)))
+    """Return the names that code must define to resume these flows: their awaits, and their variables' classes and zones."""
+    names: set[str] = set()
+    for at, classes in flows:
+        names.update([at], (each if each.startswith(NEEDED_ZONE) else KEPT_CLASS + each for each in classes))
+    return frozenset(names)
+
+
+def _zones_needed(alarms: Iterable[Alarm | _HeldAlarm]) -> set[str]:
+    zones = (decode_cron_call(alarm.arguments).zone for alarm in alarms if alarm.every == CRON)
+    return {NEEDED_ZONE + zone for zone in zones if zone}
 
 
 def hidden_fields() -> dict[str, FieldSpec]:
@@ -268,16 +281,25 @@ class PendingHandlers:
     # Called by handlers, through Command
 
     def arm(
-        self, due_ms: int, every_ms: int, handler: Callable[..., object], args: tuple[object, ...], id: str | None, made: str
+        self,
+        due_ms: int,
+        repeat: int | CronCall,
+        handler: Callable[..., object],
+        args: tuple[object, ...],
+        id: str | None,
+        made: str,
     ) -> str:
         """Schedule an alarm, replacing any with the same id, and return its id.
 
+        repeat: the schedule, or the interval in milliseconds, or 0 for a one-shot alarm.
         made: the generated id to use if `id` is None.
         Raises TypeError or ValueError if the arguments do not match the handler. Exhausts the budget `alarms` if there are too
         many alarms.
         """
         channel = self._handler(handler, self._declaration.alarms, "an @on.alarm handler")
         arguments = bound(channel.name, channel.parameters, args)
+        if isinstance(repeat, CronCall):
+            arguments, repeat = repeat.with_arguments(arguments), CRON
         name = made if id is None else _checked(id)
         alarms = self._alarms
         if name not in alarms and len(alarms) >= self._settings.alarms_max:
@@ -285,9 +307,14 @@ class PendingHandlers:
         charge_items(len(arguments) + 64)
         if self._declaration.semantics >= 3 and name in alarms and name != next(reversed(alarms)):
             del alarms[name]  # reinsert it, so that it sorts after the alarms that were set in the meantime
-        alarms.put(name, Alarm(channel.name, arguments, due_ms, every_ms))
+        alarms.put(name, Alarm(channel.name, arguments, due_ms, repeat))
         self._push(due_ms, False, name)
         return name
+
+    def next_firing(self, call: CronCall, now_ms: int) -> int | None:
+        """Return a schedule's first time after now, or None if it has none before the year 10000."""
+        due_ms = call.next_ms(now_ms, self._declaration.zones)
+        return None if due_ms is None or due_ms > EPOCH_MS_MAX else due_ms
 
     def ask(
         self, to: Principal, request: object, handler: Callable[..., object], due_ms: int, id: str, limits: Limits | None
@@ -439,11 +466,25 @@ class PendingHandlers:
         """Mark an alarm as fired. A repeating alarm is rescheduled for its next time after now, skipping missed intervals."""
         alarms = self._alarms
         alarm = alarms[id]
-        if not alarm.every:
+        due_ms = None
+        if alarm.every == CRON:
+            due_ms = self.next_firing(decode_cron_call(alarm.arguments), now_ms)
+        elif alarm.every:
+            due_ms = alarm.due + alarm.every * ((now_ms - alarm.due) // alarm.every + 1)
+        if due_ms is None:
             del alarms[id]
             return
-        alarm.due = due_ms = alarm.due + alarm.every * ((now_ms - alarm.due) // alarm.every + 1)
+        alarm.due = due_ms
         self._push(due_ms, False, id)
+
+    def adopt_zone_rules(self, old: Zones) -> None:
+        """Move the cron alarms that were scheduled under the rules of an earlier code version."""
+        for id, alarm in self._root.raw(ALARMS_FIELD)._moot_parts():
+            if alarm.every == CRON:
+                due_ms = min(decode_cron_call(alarm.arguments).moved_ms(alarm.due, old, self._declaration.zones), EPOCH_MS_MAX)
+                if due_ms != alarm.due:
+                    self._alarms[id].due = due_ms
+                    self._push(due_ms, False, id)
 
     def postpone(self, id: str, now_ms: int) -> None:
         """Reschedule an alarm to fire after POSTPONED_MS."""
@@ -461,10 +502,11 @@ class PendingHandlers:
 
     @property
     def handlers(self) -> frozenset[str]:
-        """The names of the handlers that pending alarms and asks will call, and the names that flows depend on."""
+        """See `Waits.handlers`."""
         pending = frozenset(
             [*[alarm.handler for alarm in self._alarms.values()], *[ask.handler for ask in self._asks.values()]]
         ) - {""}
+        pending |= _zones_needed(self._alarms.values())
         return pending if self.flows is None else pending | self.flows.names
 
     # Open asks

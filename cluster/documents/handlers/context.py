@@ -20,7 +20,7 @@ import hashlib
 from bisect import bisect
 from collections.abc import Callable, Collection, Iterator, MutableSequence, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import accumulate, islice
 from struct import unpack
 from typing import Any, Concatenate, Final, Generic, Literal, Protocol, TypeVar, TypeVarTuple, overload
@@ -31,8 +31,10 @@ from msgspec import Struct
 from cluster.documents.declaration.messages import Message, message_of, target_of
 from cluster.documents.handlers import events
 from cluster.documents.handlers.alarms import EPOCH_MS_MAX, EVERY_MIN, PendingHandlers, milliseconds, moment_ms
+from cluster.documents.handlers.cron_calls import CronCall
 from cluster.documents.handlers.flow_calls import Asked, FlowCalls, Sent
 from cluster.documents.handlers.outbox import made_id
+from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, check_affordable, check_newer
 from cluster.documents.runtime import Invocation, ItemId
 from cluster.documents.state import Event, OrderedSet, Table
@@ -374,6 +376,29 @@ class Command(FlowCalls):
             due_ms = max(start_ms, self._moot_invocation.now_ms + (start_ms - self._moot_invocation.now_ms) % every_ms)
         return self._arm(due_ms, every_ms, handler, args, id)
 
+    def cron(
+        self,
+        expression: str,
+        handler: Callable[[Command, *Arguments], object],
+        *args: *Arguments,
+        zone: tzinfo | None = None,
+        id: str | None = None,
+    ) -> str:
+        """Like `every`, but the alarm fires whenever the time in `zone` matches a cron expression, such as `0 9 * * mon-fri`.
+
+        `zone` is a `ZoneInfo`, and defaults to UTC. Raises ValueError if the expression is invalid or can never match.
+        """
+        check_newer(4)
+        if not (zone is None or zone is UTC or isinstance(zone, ZoneInfo)):
+            raise TypeError('the zone must be UTC or a ZoneInfo, such as ZoneInfo("Europe/Berlin")')
+        if self._armed is None:
+            raise TypeError("expected an @on.alarm handler of this document, such as self.name")
+        call = CronCall(expression, zone.key if isinstance(zone, ZoneInfo) else "")
+        due_ms = self._armed.next_firing(call, self._moot_invocation.now_ms)
+        if due_ms is None:
+            raise ValueError("an alarm must fire before the year 10000")
+        return self._arm(due_ms, call, handler, args, id)
+
     def cancel(self, what: str | Callable[..., object]) -> int:
         """Cancel the alarm, ask, flow or undelivered message that has the id `what`. If `what` is a handler, cancel all alarms
         and asks that would call it. Returns the number of items cancelled.
@@ -401,14 +426,16 @@ class Command(FlowCalls):
         due_ms = None if self._armed is None else self._armed.next_ms(what)
         return None if due_ms is None else EPOCH + timedelta(milliseconds=due_ms)
 
-    def _arm(self, due_ms: int, every_ms: int, handler: Callable[..., object], args: tuple[object, ...], id: str | None) -> str:
+    def _arm(
+        self, due_ms: int, repeat: int | CronCall, handler: Callable[..., object], args: tuple[object, ...], id: str | None
+    ) -> str:
         charge(8)
         if self._armed is None:
             raise TypeError("expected an @on.alarm handler of this document, such as self.name")
         if not due_ms <= EPOCH_MS_MAX:
             raise ValueError("an alarm must fire before the year 10000")
         self._made += 1
-        return self._armed.arm(max(due_ms, 0), every_ms, handler, args, id, made_id(self.index, self._made))
+        return self._armed.arm(max(due_ms, 0), repeat, handler, args, id, made_id(self.index, self._made))
 
     def _moot_end_of(self, within: timedelta, what: str) -> int:
         """Return the deadline that is `within` from now, in Unix milliseconds. Raises TypeError or ValueError.

@@ -68,7 +68,7 @@ class Flow(Record):
     by: the principal that started it.
     since: when it was suspended, in Unix milliseconds.
     variables: its serialized variables (see kept_values.py).
-    classes: the names of the user-defined classes in the variables.
+    classes: the names of the user-defined classes in the variables, and of their time zones (see `NEEDED_ZONE`).
     how: how it awaits its operations: "one", "list", "tuple" or "first" (see Group).
     waits: the ids of the operations that it awaits.
     results: the results received so far, in the order of `waits`.
@@ -522,7 +522,7 @@ class DocumentFlows:
         return variables
 
     def _restored(self, data: bytes, returned: Mapping[str, Sequence[Any]] | None = None) -> dict[str, Any]:
-        return Restoring(self._document, self._declaration.classes, returned or {}).restored(data)
+        return Restoring(self._document, self._declaration.classes, returned or {}, self._declaration.zones).restored(data)
 
     # Cancellation
 

@@ -28,6 +28,7 @@ from cluster.documents import canonical_json
 from cluster.documents.handlers.context import Maybe
 from cluster.documents.handlers.kept_types import describe, empty_container
 from cluster.documents.handlers.shared_values import COPIED, LENT
+from cluster.documents.local_time.zones import NEEDED_ZONE, ZoneInfo, Zones
 from cluster.documents.meter import METER, charge
 from cluster.documents.sandbox.author_types import name_of
 from cluster.documents.sandbox.collection_types import Counter, DefaultDict, OrderedDict
@@ -99,7 +100,7 @@ class Rest:
 class Packing:
     """A serializer for the variables of one suspended flow, which preserves aliasing between them.
 
-    classes: the names of the user-defined classes that it has encountered.
+    classes: the names of the user-defined classes and time zones that it has encountered.
     """
 
     def __init__(
@@ -170,6 +171,11 @@ class Packing:
             return [_PLACE, object.__getattribute__(value, "_moot_place")]
         if value is self._document:
             return ["self"]
+        if kind is ZoneInfo:
+            self.classes[NEEDED_ZONE + value.key] = None
+            return ["zone", value.key]
+        if kind is datetime and value.tzinfo.__class__ is ZoneInfo:
+            return ["zoned", value.replace(tzinfo=None).isoformat(), value.fold, self._of(value.tzinfo, depth)]
         if kind is datetime:  # the state stores times in UTC, but a variable may hold a local time
             offset = value.utcoffset()
             zone = None if offset is None else [offset // _MICROSECOND, value.tzname()]
@@ -326,7 +332,10 @@ class Restoring:
     returned: for each child flow, the current values of the mutable objects that this flow lent to the child.
     """
 
-    def __init__(self, document: Document, classes: Mapping[str, type], returned: Mapping[str, Sequence[Any]]) -> None:
+    def __init__(
+        self, document: Document, classes: Mapping[str, type], returned: Mapping[str, Sequence[Any]], zones: Zones
+    ) -> None:
+        self._zones = zones
         self._returned = returned
         self._document = document
         self._classes = classes
@@ -444,6 +453,8 @@ _MAKE: Final[dict[str, Callable[..., Any]]] = {
     _RECORD: Restoring._record,
     _IMMUTABLE: Restoring._object,
     "moment": _moment,
+    "zone": lambda restoring, key: restoring._zones[key],
+    "zoned": lambda restoring, text, fold, zone: datetime.fromisoformat(text).replace(tzinfo=restoring._of(zone), fold=fold),
     "self": lambda restoring: restoring._document,
     "int": lambda _, text: int(text),
     "range": lambda restoring, *parts: range(*map(restoring._of, parts)),

@@ -13,6 +13,7 @@ from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
+from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER
 from cluster.ids import Principal
 
@@ -46,6 +47,8 @@ def is_totally_ordered(keys: Collection[Any]) -> bool:
         kinds = set(map(type, keys))
         if float in kinds and any(key != key for key in keys if key.__class__ is float):
             return False
+        if datetime in kinds and any(key.tzinfo.__class__ is ZoneInfo for key in keys if key.__class__ is datetime):
+            return False  # they compare by wall time within a zone and by instant across zones, which is not transitive
         if kinds <= _ORDERED:
             return True
         if not kinds <= _ORDERED | _SEQUENCES:

@@ -8,6 +8,7 @@ from types import BuiltinFunctionType, FunctionType, GenericAlias, MethodType, M
 from typing import Any, Final
 from uuid import UUID
 
+from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge
 from cluster.documents.portable.newer_letters import has_newer
 from cluster.documents.sandbox.constants import ORDINARY
@@ -43,6 +44,8 @@ def type_of(value: object, /) -> Any:
     kind = value.__class__
     if issubclass(kind, _CLOSED):
         raise TypeError("type() cannot be applied to a class, function or module in a document")
+    if isinstance(value, ZoneInfo):
+        return value._moot_class
     kind = _KNOWN_AS.get(kind, kind)
     return GUARDS_BY_TYPE.get(kind, kind)
 

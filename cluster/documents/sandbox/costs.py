@@ -17,6 +17,7 @@ from types import NoneType
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
+from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
 from cluster.documents.state import Dict, List, Record, Table
 from cluster.documents.state.scalars import DECIMAL_DIGITS_MAX
@@ -35,7 +36,7 @@ DECIMAL_BYTES: Final = Decimal(0).__sizeof__()
 """The size of any decimal that is loaded from the state."""
 
 SCALAR_TYPES: Final = frozenset(
-    {int, bool, float, NoneType, Position, Principal, UUID, datetime, date, time, timedelta, timezone, Decimal}
+    {int, bool, float, NoneType, Position, Principal, UUID, datetime, date, time, timedelta, timezone, ZoneInfo, Decimal}
 )
 
 

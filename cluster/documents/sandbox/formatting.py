@@ -22,6 +22,7 @@ from types import EllipsisType, FunctionType, MethodType, NotImplementedType
 from typing import Any, Final
 from uuid import UUID
 
+from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.decimal_format import format_decimal
@@ -46,7 +47,7 @@ _DIGITS_MAX: Final = 4300
 _FIELD = re.compile(r"\w*\Z")
 _PLAIN: Final = frozenset({str, int, float, bool})
 _SHOWN_BY_PYTHON: Final = frozenset(
-    {range, date, datetime, time, timedelta, timezone, EllipsisType, NotImplementedType}
+    {range, date, datetime, time, timedelta, timezone, ZoneInfo, EllipsisType, NotImplementedType}
     | {type(date.min.isocalendar()), type(date.min.timetuple())}
 )
 """The types whose `repr` is short and identical in every Python version."""
@@ -283,7 +284,7 @@ def _text_of(value: object) -> str:
     own = own_method(value, "__str__")
     if own is not None:
         return _own_text(own(), "__str__")
-    if isinstance(value, Decimal | datetime | date | time | timedelta | timezone | UUID | Principal | Position):
+    if isinstance(value, Decimal | datetime | date | time | timedelta | timezone | ZoneInfo | UUID | Principal | Position):
         return str(value)
     return _repr_of(value, NESTING_MAX)
 

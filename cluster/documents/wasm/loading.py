@@ -208,6 +208,10 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     if guest is None:
         reason = f"there is no file {manifest.module!r} in the manifest's directory"
         raise invalid([module.finding(("module",), reason, "run moot wasm build to compile it")])
+    zones = bundle.zones()
+    if manifest.time_zones and not zones.rules:
+        instead = "deploy it with `moot space deploy`, which adds them"
+        raise invalid([module.finding(("time_zones",), "the bundle has no time zone rules", instead)])
     found = DocumentClasses(manifest, guest, module.module.__name__, module.filename, module.line_of, bundle.format)
     if found.findings:
         raise invalid([module.finding(*finding) for finding in found.findings])
@@ -224,6 +228,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         raise invalid([module.finding(*each) for each in told]) from None
     made.documents = (found.document,)
     made.warnings += found.warnings
+    made.zones = found.declared.zones = zones
     made.engine = guest.engine
     return made
 

@@ -242,6 +242,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     module: the module's file, in the manifest's directory.
     listing: the condition that a principal must meet to list the documents of this type.
     page: the public page in `static/`.
+    time_zones: whether the bundle includes time zone rules.
     space: the space in which other documents address this type, if it differs from the class name.
     """
 
@@ -253,6 +254,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     on_missing: Literal["refuse", "create"] = "refuse"
     page: str = ""
     space: str = ""
+    time_zones: bool = False
     records: dict[str, dict[str, str | RecordField]] = {}
     events: dict[str, dict[str, str | RecordField]] = {}
     refusals: dict[str, str | Refusal] = {}

@@ -6,6 +6,7 @@ because a node may run a call twice to compare the outcomes (cluster/wasm/kept.p
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, Final
 
@@ -13,6 +14,7 @@ from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document
 from cluster.documents.declaration.links import Linked
 from cluster.documents.handlers.context import Command
+from cluster.documents.local_time.zones import Zones
 from cluster.documents.meter import ITEMS_PER_STEP, METER
 from cluster.documents.runtime import READ_BYTES_MAX
 from cluster.documents.state.operator_patch import OPERATIONS_MAX, check_operations
@@ -24,6 +26,10 @@ READ_STEPS: Final = 16
 """The fixed cost of a read."""
 KEYS_STEPS_MAX: Final = 40_000
 """The step budget for computing a link's keys. The interpreter needs more steps than Python to collect them from a table."""
+
+ZONE: Final = "-zone"
+"""The pseudo-field for time zones. Its key is a time in seconds, a space, and the name of a zone."""
+_ZONE_KEY: Final = re.compile(r"(-?[0-9]{1,13}) (.{1,64})")
 
 ASKED: Final[Mapping[tuple[str, str], Callable[[Command], str]]] = {
     ("", "random"): lambda ctx: random_digits(ctx._moot_invocation.seed),
@@ -65,7 +71,8 @@ class ProgramFunction(GuestFunction):
         """Return the JSON of a field, one of its rows or entries, or a link's value. Raises Unreadable or Exhausted."""
         kind = self.declared.fields.get(name)
         if kind is None:
-            return _arrived(document, name, key)
+            zones = self.declared.zones
+            return _offsets(zones, key) if name == ZONE and zones.rules else _arrived(document, name, key)
         try:
             value = document._moot_root.get(name)
         except AttributeError:  # unset during creation or an upgrade
@@ -93,6 +100,18 @@ class ProgramFunction(GuestFunction):
     def _is_row(self, path: object) -> bool:
         steps = path.split("/") if isinstance(path, str) else []
         return len(steps) == 3 and isinstance(self.declared.fields.get(steps[1]), TableType)
+
+
+def _offsets(zones: Zones, key: str) -> bytes:
+    """Return the offset and abbreviation of a time as an instant, and its offsets as a wall time with fold 0 and 1."""
+    found = _ZONE_KEY.fullmatch(key)
+    if found is None or found[2] not in zones.rules:
+        return b""
+    seconds, timeline = int(found[1]), zones[found[2]]._moot_timeline
+    current = timeline.span(seconds).type
+    return canonical_json.encode(
+        [current.offset, current.abbreviation, *(timeline.at_wall(seconds, fold).offset for fold in (0, 1))]
+    )
 
 
 def _arrived(document: Document, name: str, key: str) -> bytes:

@@ -112,7 +112,7 @@ HANDLERS = {
     "from csv import register_dialect": "import",
     "import io\nio.open('x')": "import",
     "from typing import IO": "import",
-    "import zoneinfo": "platform",
+    "from zoneinfo import reset_tzpath": "import",
     "from datetime import MINYEAR": "import",
     "from functools import singledispatch": "import",
     "from cluster import *": "import",
@@ -530,7 +530,7 @@ def test_names_that_something_binds_are_accepted() -> None:
         ("timedelta(1)", "write `from datetime import timedelta`"),
         ("selv.n", "define it, or correct its spelling"),
         ("import json", "use typed parameters and results, which Moot encodes; in an HTTP handler, use request.json"),
-        ("import zoneinfo", "store UTC and convert it in the client, or take the offset as a parameter"),
+        ("ZoneInfo('UTC')", "write `from zoneinfo import ZoneInfo`"),
     ],
 )
 def test_a_finding_about_a_name_says_where_it_is(body: str, replacement: str) -> None:

@@ -169,11 +169,14 @@ class Author:
 
 
 def functions():
-    """Every builtin and every member of an allowed module: how an author names it, and Python's own."""
+    """Every builtin and every member of an allowed module: how an author names it, and Python's own.
+
+    `zoneinfo` needs the rules in a bundle, so tests/documents/local_time compares it across versions.
+    """
     for name in sorted(author_builtins.BUILTIN_NAMES - {"__build_class__", "super"}):
         yield name, getattr(builtins, name)
     for module, held in allowed_modules.NAMES.items():
-        for name in held if module not in ("moot", "cluster", "__future__") else ():
+        for name in held if module not in ("moot", "cluster", "__future__", "zoneinfo") else ():
             yield name if module == "datetime" else f"{module}.{name}", getattr(importlib.import_module(module), name)
 
 

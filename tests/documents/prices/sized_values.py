@@ -1,6 +1,7 @@
 """The operands of the price test, as expressions of author code in a size `n`, and the document that holds its state."""
 
 SOURCE = """
+import zoneinfo
 from datetime import timedelta
 from moot import *
 
@@ -115,7 +116,17 @@ FIXED = [
 ]
 """Arguments without a size."""
 
-RECEIVERS = ["Decimal(1)", "ctx", "ctx.random", "ctx.sender", "self.likes", "Maybe(1, True)", "Response('a')", "Refused()"]
+RECEIVERS = [
+    "Decimal(1)",
+    "ctx",
+    "ctx.random",
+    "ctx.sender",
+    "self.likes",
+    "Maybe(1, True)",
+    "Response('a')",
+    "Refused()",
+    "zoneinfo.ZoneInfo('CET')",
+]
 """Receivers without a size. The edge values of the differential test add those of Python's other types."""
 
 GENERIC = ["list[int]", "dict[int, int]", "tuple[int, ...]", "set[int]", "typing.Deque[int]", "collections.deque[int]"]
@@ -190,6 +201,9 @@ RECIPES = {
     r"Text\.edit": ["[(0, 1, 'a')] * n", "base=2"],
     "after|every": ["timedelta(1)", "self.ring", NUMBERS],
     r"Command\.at": ["ctx.now", "self.ring", NUMBERS],
+    "cron": ["'0 9 * * *'", "self.ring", NUMBERS],
+    "ZoneInfo": ["'CET'"],
+    r"ZoneInfo\.fromutc": ["datetime(2030, 1, 1, tzinfo=zoneinfo.ZoneInfo('CET'))"],
     "ask": ["ctx.sender", "Box(list(range(n)))", "self.told", "timedelta(1)"],
     "emit": ["Rang(list(range(n)))"],
     r"Command\.send": ["Stage.take", "'other'", NUMBERS],

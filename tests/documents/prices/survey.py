@@ -244,6 +244,7 @@ def overwork(make):
 def callables(lab):
     """Everything that an author can call: its name, the text of a call up to its arguments, and its receivers."""
     imported = [*(name for name, _ in probes.functions()), *allowed_modules.AUTHOR_NAMES, "type", "hash"]
+    imported += [f"zoneinfo.{name}" for name in allowed_modules.NAMES["zoneinfo"]]
     named = [*probes.VALUES["class"], *imported, *GENERIC]
     owners, seen = {}, {}
     for owner in dict.fromkeys([*SIZED, *RECEIVERS, *named, *probes.EVERY_VALUE]):
