@@ -9,7 +9,7 @@ import sys
 from typing import Any
 
 from chaos.authored.payloads import decoded
-from cluster.documents.handlers.alarms import PendingHandlers
+from cluster.documents.handlers.alarms import PendingHandlers, handler_arguments
 from cluster.errors import NotArmed
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind
@@ -28,7 +28,7 @@ def handler_of(live: LiveDocument | None, kind: int, payload: bytes) -> str:
             _, alarm = pending.alarm(payload, sys.maxsize)
         except NotArmed:
             return ""
-        arguments: dict[str, Any] = decoded(alarm.arguments)
+        arguments: dict[str, Any] = decoded(handler_arguments(alarm))
         return f"alarm {alarm.handler}({', '.join(f'{name}={value!r}' for name, value in arguments.items())})"
     ask = pending.find_ask(given["ask"])
     if ask is None:

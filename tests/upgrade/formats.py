@@ -9,7 +9,7 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
@@ -77,6 +77,7 @@ _SINCE_4 = {
     "BaseEnd.codes": "0.4.0: older releases ignore it; without it an audit checks only the code that spaces list",
     "BaseEnd.began_ms": "0.4.0: older releases do not look at it; without it a restore may warn of a cut that is consistent",
     **dict.fromkeys(("HaltQuery", "HaltReply"), "0.4.0: sent only to nodes that speak version 4 of the peer protocol"),
+    **dict.fromkeys(("time zone rules", "cron call"), "0.4.0: only with bundle format 4"),
     **dict.fromkeys(("isolat* *", "SHARD_ISOLATIONS"), "0.4.0: only with log semantics 4, which older releases refuse"),
     **dict.fromkeys(("amnesia note", "SHARD_AMNESIA", "power record"), "0.4.0: older releases neither read nor write them"),
     **dict.fromkeys(("Heartbeat.relaxed", "Heartbeat.pause_ms"), "0.4.0: an older node allows no pause, so it gets none"),
@@ -570,10 +571,13 @@ def _items() -> Iterator[Format]:
 def _local_time() -> Iterator[Format]:
     """The time zone rules of a bundle, and the schedule of an alarm."""
     try:
-        yield _packed("time zone rules", BUNDLE, "cluster.documents.local_time.rules:Database")
-        yield _json("cron call", RECORD, at("cluster.documents.handlers.cron_calls:CronCall"))
+        rules = _packed("time zone rules", BUNDLE, "cluster.documents.local_time.rules:Database")
     except AttributeError:
         return  # 0.3.0 had no time zones
+    winter, summer = [3600, 0, "CET"], [7200, 3600, "CEST"]
+    zone = [["CET"], [winter, summer], [828234000], b"\0\1", [[4, -7, 0, 3600, summer], [11, -7, None, 3600, winter]]]
+    yield replace(rules, given=(msgspec.convert(["2026a", [zone]], rules.kind),))
+    yield _json("cron call", RECORD, at("cluster.documents.handlers.cron_calls:CronCall"))
 
 
 def _sums() -> Iterator[Format]:

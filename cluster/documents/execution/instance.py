@@ -33,10 +33,9 @@ from cluster.documents.execution.author_errors import (
 from cluster.documents.execution.blobs import DocumentBlobs, unknown_blob
 from cluster.documents.handlers import events
 from cluster.documents.handlers.additions import NOT_ASKED, decode_additions, encode_added
-from cluster.documents.handlers.alarms import PendingHandlers
+from cluster.documents.handlers.alarms import PendingHandlers, handler_arguments
 from cluster.documents.handlers.connections import DocumentConnections, do_nothing
 from cluster.documents.handlers.context import Command, RowIds
-from cluster.documents.handlers.cron_calls import CRON, decode_cron_call
 from cluster.documents.handlers.flows import DocumentFlows
 from cluster.documents.handlers.held_answers import lost_with
 from cluster.documents.handlers.links import DocumentLinks
@@ -387,8 +386,7 @@ class DocumentInstance:
         assert armed is not None, "`expect` must accept a command before `fire`"
         if invocation.channel == ALARM_CHANNEL:
             id, alarm = armed.alarm(invocation.payload, invocation.now_ms)
-            arguments = bytes(decode_cron_call(alarm.arguments).arguments) if alarm.every == CRON else alarm.arguments
-            run = msgspec.structs.replace(invocation, channel=alarm.handler, payload=arguments)
+            run = msgspec.structs.replace(invocation, channel=alarm.handler, payload=handler_arguments(alarm))
             postpone = None if alarm.every else partial(armed.postpone, id, invocation.now_ms)
             trigger = Trigger(id, partial(armed.ring, id, invocation.now_ms), postpone=postpone)
             return declaration.alarms.get(alarm.handler), run, trigger

@@ -90,6 +90,11 @@ class Alarm(Record):
     every: int
 
 
+def handler_arguments(alarm: Alarm) -> bytes:
+    """Return the arguments for an alarm's handler, as canonical JSON."""
+    return bytes(decode_cron_call(alarm.arguments).arguments) if alarm.every == CRON else alarm.arguments
+
+
 class Ask(Record):
     """An open request to a user or worker, as stored in the document's state.
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta, tzinfo
+from functools import lru_cache
 from typing import Any, Final
 
 from cluster.documents.local_time.rules import DAY_S, EPOCH_DAY, NAME_LENGTH_MAX, Rules, Timeline, TimeType
@@ -46,12 +47,12 @@ class ZoneInfo(tzinfo):
     def utcoffset(self, moment: datetime | None, /) -> timedelta | None:
         """See datetime.tzinfo."""
         found = self._moot_type(moment)
-        return None if found is None else timedelta(0, found.offset)
+        return None if found is None else _duration(found.offset)
 
     def dst(self, moment: datetime | None, /) -> timedelta | None:
         """See datetime.tzinfo."""
         found = self._moot_type(moment)
-        return None if found is None else timedelta(0, found.saving)
+        return None if found is None else _duration(found.saving)
 
     def tzname(self, moment: datetime | None, /) -> str | None:
         """See datetime.tzinfo."""
@@ -65,7 +66,7 @@ class ZoneInfo(tzinfo):
         if moment.tzinfo is not self:
             raise ValueError("the datetime must have this time zone")
         span = self._moot_timeline.span(instant)
-        local = moment + timedelta(0, span.type.offset)
+        local = moment + _duration(span.type.offset)
         return local.replace(fold=1) if instant + span.type.offset < span.start + span.previous_offset else local
 
     def _moot_type(self, moment: datetime | None) -> TimeType | None:
@@ -76,6 +77,11 @@ class ZoneInfo(tzinfo):
 
     def __repr__(self) -> str:
         return f"zoneinfo.ZoneInfo(key={self._moot_key!r})"
+
+
+@lru_cache(maxsize=1_024)
+def _duration(seconds: int) -> timedelta:
+    return timedelta(0, seconds)
 
 
 def _seconds(moment: datetime) -> int:
