@@ -11,6 +11,7 @@
     record.py           Record: the author's mutable value classes
     lists.py dicts.py sets.py   List, Dict, OrderedSet
     table.py index.py   Table: records by key or row id, and its secondary indexes
+    local_keys.py       converts local times to UTC for lookups in these containers
     tally.py            Tally: a counter that many clients increment
     text.py splices.py  Text: a collaboratively edited string, and its operational transformation
     blob.py             Blob: a content-addressed file

@@ -16,6 +16,7 @@ from typing import Any, Final, TypeVar
 from cluster.documents.meter import METER, charge, charge_copied, charge_visited
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
+from cluster.documents.state.local_keys import MAY_BE_LOCAL, in_utc
 from cluster.documents.state.node import (
     Node,
     check_depth,
@@ -193,7 +194,7 @@ class Dict(Keyed, MutableMapping[K, V]):
 
     def __getitem__(self, key: K) -> V:
         self._check_live()
-        value: V = self._items[key]
+        value: V = self._items[in_utc(key) if isinstance(key, MAY_BE_LOCAL) else key]
         return value if self._type.value.leaf else hand_out(value, self._lifetime)
 
     def __iter__(self) -> Iterator[K]:
@@ -207,7 +208,7 @@ class Dict(Keyed, MutableMapping[K, V]):
 
     def __contains__(self, key: object) -> bool:
         self._check_live()
-        return key in self._items
+        return (in_utc(key) if isinstance(key, MAY_BE_LOCAL) else key) in self._items
 
     def copy(self) -> dict[K, V]:
         """The entries as a plain dict."""
@@ -291,7 +292,7 @@ class Dict(Keyed, MutableMapping[K, V]):
     def __delitem__(self, key: K) -> None:
         journal = self._writing()
         items = self._items
-        if key not in items:
+        if (in_utc(key) if isinstance(key, MAY_BE_LOCAL) else key) not in items:
             raise KeyError(key)
         admitted = self._moot_admitted(self._type.key, key)
         if journal is not None:
@@ -307,11 +308,12 @@ class Dict(Keyed, MutableMapping[K, V]):
     def pop(self, key: K, default: Any = _MISSING) -> Any:
         """Remove a key and return its value."""
         self._check_live()
-        if key not in self._items:
+        wanted = in_utc(key) if isinstance(key, MAY_BE_LOCAL) else key
+        if wanted not in self._items:
             if default is Dict._MISSING:
                 raise KeyError(key)
             return default
-        value = self._items[key]
+        value = self._items[wanted]
         if not self._type.value.leaf:
             value = clone(value) if METER.semantics < 2 else hand_out(value, self._lifetime)
         self.__delitem__(key)  # faster than the statement

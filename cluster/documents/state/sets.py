@@ -13,6 +13,7 @@ from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_copied, check_
 from cluster.documents.state.dicts import Keyed
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE
+from cluster.documents.state.local_keys import MAY_BE_LOCAL, in_utc
 from cluster.documents.state.node import check_depth, stored, stored_plain
 from cluster.documents.state.places import log
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
@@ -58,7 +59,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
 
     def __contains__(self, value: object) -> bool:
         self._check_live()
-        return value in self._items
+        return (in_utc(value) if isinstance(value, MAY_BE_LOCAL) and self._type is not None else value) in self._items
 
     def __iter__(self) -> Iterator[T]:
         self._check_live()
@@ -90,7 +91,7 @@ class OrderedSet(Keyed, MutableSet[T], Generic[T]):
     def discard(self, value: T) -> None:
         """Remove a value if present."""
         journal = self._writing()
-        if value not in self._items:
+        if (in_utc(value) if isinstance(value, MAY_BE_LOCAL) and self._type is not None else value) not in self._items:
             return
         admitted = value if self._type is None else self._moot_admitted(self._type.item, value)
         if journal is not None:

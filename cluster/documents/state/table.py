@@ -33,6 +33,7 @@ from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.index import Indexes
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
+from cluster.documents.state.local_keys import MAY_BE_LOCAL, in_utc
 from cluster.documents.state.node import STORED, Node, clone, hand_out, set_lifetime, set_parent, set_slot, stored
 from cluster.documents.state.places import depth_of, log, place, taken
 from cluster.documents.state.record import Record, RecordType, write_field
@@ -253,23 +254,25 @@ class Table(Keyed, Generic[R]):
         indexes, lifetime = self._indexes, self._lifetime
         if METER.semantics < 3 or len(equals) != 1 or indexes is None or lifetime is None:
             return None
-        ((field, value),) = equals.items()
+        (field,) = equals
         if field not in indexes.fields:
             return None
         self._moot_check_wanted(equals)
         try:
-            names = indexes.names(field, value, self._items, lifetime.journal)
+            names = indexes.names(field, equals[field], self._items, lifetime.journal)
         except TypeError:
             return None
         self._charge(LOOKED_UP)
         return names
 
     def _moot_check_wanted(self, equals: dict[str, Any]) -> None:
-        """Raise TypeError if the query has an undeclared field or a value that no row can have."""
+        """Raise TypeError if the query has an undeclared field or a value that no row can have. Convert its local times."""
         self._check_live()
         for name in equals:
             if name not in self._type.row.fields:
                 raise TypeError(f"{self._type.row.name} declares no field {name!r}")
+            if isinstance(equals[name], MAY_BE_LOCAL):
+                equals[name] = in_utc(equals[name])
             kind = self._type.row.fields[name]
             unlike = isinstance(kind, EnumType) and not issubclass(kind.of, str | int) and type(equals[name]) in (str, int)
             if unlike and METER.semantics >= 2:
@@ -491,7 +494,7 @@ class Table(Keyed, Generic[R]):
 
     def _moot_named(self, name: Any) -> tuple[Any, Any]:
         """Return (name, row) for a key or for an id in its view form, or (None, None) if there is no such row."""
-        row = self._items.get(name)
+        row = self._items.get(in_utc(name) if isinstance(name, MAY_BE_LOCAL) else name)
         if row is None and self._key_field is None and METER.semantics >= 2 and isinstance(name, str) and _ROW_ID.match(name):
             name = int(name, 16)
             row = self._items.get(name)

@@ -132,6 +132,36 @@ def test_results_and_steps_depend_on_neither_the_interpreter_nor_its_zones_nor_c
     assert len(outcomes) == 1
 
 
+@pytest.mark.parametrize(
+    ("kind", "key"),
+    [
+        ("datetime", "TWICE"),
+        ("datetime", "TWICE.replace(month=3, day=31)"),
+        ("tuple[int, datetime]", "1, TWICE.replace(fold=1)"),
+    ],
+)
+def test_skipped_and_repeated_times_find_what_was_stored_under_them(stage, kind, key):
+    body = f"""
+        key = {key}
+        self.counts[key] = 1
+        self.seen.add(key)
+        row = self.rows.put(Row(key, key, key))
+        assert self.counts[key] == self.counts.get(key) == self.counts.setdefault(key, 2) == self.counts.pop(key) == 1
+        assert key in self.seen and key in self.rows and key in OrderedSet([key])
+        assert self.rows[key] == self.rows.find(indexed=key) == self.rows.find(scanned=key) == row
+        self.seen.remove(key)
+        del self.rows[key]
+        assert not (self.counts or self.seen or self.rows)
+    """
+    row = f"class Row(Record):\n    key: {kind}\n    indexed: {kind}\n    scanned: {kind}\n"
+    fields = f"""
+    counts: dict[{kind}, int] = field.public()
+    seen: OrderedSet[{kind}] = field.public()
+    rows: Table[Row] = field.public(key="key", index=("indexed",))
+    """
+    stage(handler_source(body, TOP + row) + fields).answer("go")
+
+
 def test_every_invalid_name_is_not_found(handler):
     names = ["''", "'../zones'", "'Europe'", "'europe/berlin'", "'localtime'", "'a' * 9999"]
     outcome = handler(returning(*(f"attempt({name})" for name in names)), top=TOP, result="list[str]")
