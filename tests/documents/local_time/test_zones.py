@@ -17,6 +17,7 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.local_time.packing import rules_of
 from cluster.documents.local_time.rules import RULES_FILE
 from cluster.documents.local_time.zones import Zones
+from cluster.documents.portable.sorting import is_totally_ordered
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import handler_source, loaded
 from tests.documents.local_time.oracle import UNUSUAL, bundled, native
@@ -190,3 +191,10 @@ def test_missing_and_invalid_rules_are_rejected():
         rules = msgspec.msgpack.encode(["2030a", [[["A"], [[offset, 0, "A"]], transitions, indexes, None]]])
         with pytest.raises(InvalidBundle, match="valid time zone rules"):
             BundleLoader().load(replace(bare, files=(*bare.files, (RULES_FILE, rules))).encode())
+
+
+def test_local_times_are_not_left_to_the_interpreters_sort():
+    first = datetime(2030, 10, 27, 2, 45, tzinfo=bundled()["Europe/Berlin"])
+    second, third = datetime(2030, 10, 27, 1, tzinfo=UTC), first.replace(minute=15, fold=1)
+    assert first < second < third < first
+    assert not is_totally_ordered([first, second, third])
