@@ -71,6 +71,7 @@ _GUIDES: Final = {
     "measure.index": "queries.md#indexes",
     "Command.delete": "endings.md",
     "Command.after": "time.md",
+    "Command.cron": "time.md#cron-schedules",
     "Command.ask": "asking.md",
     "Command.emit": "presence.md#events",
     "Command.send": "together.md#messages",

@@ -33,7 +33,7 @@ from cluster.documents.execution.author_errors import (
 from cluster.documents.execution.blobs import DocumentBlobs, unknown_blob
 from cluster.documents.handlers import events
 from cluster.documents.handlers.additions import NOT_ASKED, decode_additions, encode_added
-from cluster.documents.handlers.alarms import PendingHandlers
+from cluster.documents.handlers.alarms import PendingHandlers, handler_arguments
 from cluster.documents.handlers.connections import DocumentConnections, do_nothing
 from cluster.documents.handlers.context import Command, RowIds
 from cluster.documents.handlers.flows import DocumentFlows
@@ -390,7 +390,7 @@ class DocumentInstance:
         assert armed is not None, "`expect` must accept a command before `fire`"
         if invocation.channel == ALARM_CHANNEL:
             id, alarm = armed.alarm(invocation.payload, invocation.now_ms)
-            run = msgspec.structs.replace(invocation, channel=alarm.handler, payload=alarm.arguments)
+            run = msgspec.structs.replace(invocation, channel=alarm.handler, payload=handler_arguments(alarm))
             postpone = None if alarm.every else partial(armed.postpone, id, invocation.now_ms)
             trigger = Trigger(id, partial(armed.ring, id, invocation.now_ms), postpone=postpone)
             return declaration.alarms.get(alarm.handler), run, trigger

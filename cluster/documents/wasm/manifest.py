@@ -244,6 +244,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     listing: the condition that a principal must meet to list the documents of this type.
     delete_after: the idle time in milliseconds after which a document is deleted.
     page: the public page in `static/`.
+    time_zones: whether the bundle includes time zone rules.
     space: the space in which other documents address this type, if it differs from the class name.
     """
 
@@ -257,6 +258,7 @@ class Manifest(Struct, frozen=True, forbid_unknown_fields=True):
     page: str = ""
     space: str = ""
     guests: bool = False
+    time_zones: bool = False
     records: dict[str, dict[str, str | RecordField]] = {}
     events: dict[str, dict[str, str | RecordField]] = {}
     refusals: dict[str, str | Refusal] = {}

@@ -6,6 +6,7 @@ because a node may run a call twice to compare the outcomes (cluster/wasm/kept.p
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, Final
 
@@ -13,6 +14,7 @@ from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document
 from cluster.documents.declaration.links import Linked
 from cluster.documents.handlers.context import Command
+from cluster.documents.local_time.zones import Zones
 from cluster.documents.meter import ITEMS_PER_STEP, METER
 from cluster.documents.runtime import READ_BYTES_MAX
 from cluster.documents.state.operator_patch import OPERATIONS_MAX, check_operations
@@ -26,6 +28,10 @@ KEYS_STEPS_MAX: Final = 40_000
 """The step budget for computing a link's keys. The interpreter needs more steps than Python to collect them from a table."""
 SIZE: Final = "#"
 """The pseudo-field that holds the number of rows of each table, since bundle format 4."""
+
+ZONE: Final = "-zone"
+"""The pseudo-field for time zones. Its key is a time in seconds, a space, and the name of a zone."""
+_ZONE_KEY: Final = re.compile(r"(-?[0-9]{1,13}) (.{1,64})")
 
 ASKED: Final[Mapping[tuple[str, str], Callable[[Command], str]]] = {
     ("", "random"): lambda ctx: random_digits(ctx._moot_invocation.seed),
@@ -69,7 +75,8 @@ class ProgramFunction(GuestFunction):
             return _size(document, key)
         kind = self.declared.fields.get(name)
         if kind is None:
-            return _arrived(document, name, key)
+            zones = self.declared.zones
+            return _offsets(zones, key) if name == ZONE and zones.rules else _arrived(document, name, key)
         try:
             value = document._moot_root.get(name)
         except AttributeError:  # unset during creation or an upgrade
@@ -105,6 +112,18 @@ def _size(document: Document, table: str) -> bytes:
         return b"%d" % len(document._moot_root.get(table))
     except AttributeError:  # unset during creation or an upgrade
         return b"0"
+
+
+def _offsets(zones: Zones, key: str) -> bytes:
+    """Return the offset and abbreviation of a time as an instant, and its offsets as a wall time with fold 0 and 1."""
+    found = _ZONE_KEY.fullmatch(key)
+    if found is None or found[2] not in zones.rules:
+        return b""
+    seconds, timeline = int(found[1]), zones[found[2]]._moot_timeline
+    current = timeline.span(seconds).type
+    return canonical_json.encode(
+        [current.offset, current.abbreviation, *(timeline.at_wall(seconds, fold).offset for fold in (0, 1))]
+    )
 
 
 def _arrived(document: Document, name: str, key: str) -> bytes:
