@@ -633,6 +633,12 @@ class NodeConfig:
         default="",
     )
     client_key: str = _setting(_OPTIONAL_PATH, "A file with the private key (PEM) for `client_certificate`.", default="")
+    webhook_secrets: str = _setting(
+        _OPTIONAL_PATH,
+        "A TOML file with the secrets of signed webhooks. Every node and router that receives deliveries needs it. The node "
+        "reloads the file when the file changes.",
+        default="",
+    )
     insecure: str = _setting(
         Choice(("off", "on")),
         "Whether you accept that other machines can reach this node although its cluster is plain, and therefore has no "

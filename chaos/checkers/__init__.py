@@ -15,6 +15,7 @@ Raft and apply:
     shelving.py         offloaded documents are in the archive
     replicas.py         replicas have identical checkpoints at the same position
     erasures.py         erased data leaves no trace
+    webhooks.py         verified deliveries run once, and others never
     purges.py           purged documents leave no row, and their positions never repeat
     files.py            durability and garbage collection of large files
     transfers.py        exports and imports keep every document and alarm exactly once

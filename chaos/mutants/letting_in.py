@@ -1,15 +1,28 @@
-"""Mutants in authentication: token revocation and issuer keys."""
+"""Mutants in authentication: token revocation, issuer keys and webhooks."""
 
 from __future__ import annotations
 
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import WEBHOOKS
+from chaos.sim.webhooks import NAME
 from cluster.access import Access
+from cluster.documents.http import webhooks
 from cluster.shard.system import access
 from cluster.shard.system.access import ReplaceKeys, RevokeTokens
 
 MUTANTS, mutant = collector()
+
+
+@mutant("a redelivered webhook runs again", WEBHOOKS)
+def redelivery_runs_again(patch: Patch) -> None:
+    patch.set(webhooks, "has_run", lambda root, name, id: False)
+
+
+@mutant("a document assumes that the gateway has verified every request for a webhook's path", WEBHOOKS)
+def webhook_sender_unchecked(patch: Patch) -> None:
+    patch.set(webhooks, "webhook_of", lambda principal: NAME)
 
 
 @mutant("a revocation of tokens forgets the one before")

@@ -68,7 +68,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "overload": ("overload", "files", "counted work", "assertions", "liveness"),
     "settings": ("settings", "equal replicas"),
     "clients": ("exactly once", "order", "answers", "hanging", "liveness"),
-    "letting_in": ("access",),
+    "letting_in": ("access", "webhooks"),
     "tracing": ("traces",),
     "transfers": ("transfers",),
     "disasters": ("owners", "states", "meanings", "losses", "repairs", "archives"),

@@ -24,6 +24,7 @@ from chaos.sim.gateway_partition import Parting, parting_of
 from chaos.sim.impatience import is_impatient
 from chaos.sim.purges import has_purges
 from chaos.sim.scenario import PATIENT_MS, Scenario, deafens
+from chaos.sim.webhooks import has_webhooks
 from cluster.session.operations import Kind
 from cluster.shard.reads.viewers import USUAL_CROWDS
 from cluster.storage.engine import Family
@@ -211,6 +212,7 @@ OPERATOR_EDITS = Reach("operator edits", lambda scenario: scenario.operator_edit
 TRANSFERS = Reach("transfers", lambda scenario: scenario.transfers)
 ERASURES = Reach("erasures", lambda scenario: scenario.erasures)
 PURGES = Reach("purges", has_purges)
+WEBHOOKS = Reach("webhooks", has_webhooks)
 RESTORED_ERASURES = Reach(
     "erasures, restores",
     lambda scenario: scenario.erasures and scenario.archive is not None and scenario.archive.restored,

@@ -60,6 +60,7 @@ Clients and operators:
     erasures.py             erases documents or their history
     purges.py               purges erased keys and deletes spaces
     uploading.py            clients that upload large files
+    webhooks.py             a provider that redelivers webhooks
     transfers.py            exports a space and imports it into another
     orders.py               operator requests with known expected responses
     thaws.py                thaws frozen documents

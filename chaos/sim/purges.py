@@ -47,9 +47,7 @@ class Purges:
     def run(self) -> None:
         """Run the phase. Raises Violation."""
         world = self._world
-        kept = (world.consensus, world.commands, world.replicas, world.story)  # the story connects restarted nodes
-        for observers in world.observers.values():
-            observers[:] = [each for each in observers if each in kept]
+        world.dismiss_workloads()
         self._decide("require", {"protocol": 4})
         self._await(lambda: [f"{node.name} lags" for node in world.running() if node.core.metadata.semantics < 4])
         before = [self._ask(Kind.CREATE, key, b"{}") for key in KEYS]

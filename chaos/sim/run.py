@@ -66,6 +66,7 @@ from chaos.sim.raft_coverage import observed
 from chaos.sim.restoring import restore_archive
 from chaos.sim.scenario import Scenario
 from chaos.sim.steering import steer_pages
+from chaos.sim.webhooks import Webhooks, has_webhooks
 from chaos.sim.workload import Work
 from chaos.sim.world import SPACES, World
 from cluster.core.clients.inflight import STANDING_TIMEOUT_MS
@@ -289,6 +290,8 @@ def _run_phases(world: World) -> float:
         restore_archive(world)
     if has_purges(scenario):
         Purges(world).run()
+    if has_webhooks(scenario):
+        Webhooks(world).run()
     return healed_ms
 
 

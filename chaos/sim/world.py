@@ -584,6 +584,12 @@ class World:
         )
         unary.start()
 
+    def dismiss_workloads(self) -> None:
+        """Keep only the general checkers, for a phase that follows the workloads' final checks."""
+        kept = (self.consensus, self.commands, self.replicas, self.story)  # the story connects restarted nodes
+        for observers in self.observers.values():
+            observers[:] = [each for each in observers if each in kept]
+
     def operate(self, channel: str, kind: Kind, payload: bytes, on_reply: Callable[[Reply], None]) -> None:
         """Send an operator's command to the system document, and retry until it gets a response."""
         operation = Operation(0, kind, "system", "cluster", str(Principal("operator", "moot")), channel, payload)

@@ -18,6 +18,7 @@ from cluster.cli.output import cannot_listen, command, err, if_json, out, print_
 from cluster.command_errors import Exit, WrongUsage
 from cluster.documents.deploy.bundle import split_class
 from cluster.errors import InvalidBundle
+from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.python_support import require_supported_python
 from cluster.typescript.building import build
 
@@ -29,6 +30,9 @@ def dev(
     path: Annotated[Path, typer.Argument(help="Python file, FILE.py:Class, or directory.", show_default=False)],
     port: Annotated[int, typer.Option("--port", help="Port on 127.0.0.1; 0 for any free port.", min=0, max=65535)] = PORT,
     check: Annotated[bool, typer.Option("--check", help="Validate the code as a deployment would, and exit.")] = False,
+    webhook_secrets: Annotated[
+        Path | None, typer.Option("--webhook-secrets", help="TOML file with the secrets of signed webhooks.", metavar="FILE")
+    ] = None,
 ) -> Exit:
     """Run a document type in a local development server with live reload.
 
@@ -49,6 +53,7 @@ def dev(
     require_supported_python()
     if not split_class(path)[0].exists():
         raise WrongUsage(f"there is no {path}", state="nothing was started")
+    webhooks = WebhookSecrets(str(webhook_secrets or ""))
     supervisor = Supervisor.inherited()
     if supervisor is None and not check:
         raise typer.Exit(supervise(port, _tell_stuck))
@@ -78,7 +83,7 @@ def dev(
         builder.look_at_files(wait=True)
         guard.install(supervisor.stack_file)
         try:
-            asyncio.run(_serve(node, builder.look_at_files, supervisor))
+            asyncio.run(_serve(node, builder.look_at_files, supervisor, webhooks))
         finally:
             guard.uninstall()
     return Exit.DONE
@@ -101,7 +106,7 @@ def _checked(code: dict[str, Any]) -> Exit:
     return Exit.DONE
 
 
-async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Supervisor) -> None:
+async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Supervisor, webhooks: WebhookSecrets) -> None:
     from cluster.gateway.http_server import HOST, listen
     from cluster.web.server import DevelopmentServer
 
@@ -135,4 +140,4 @@ async def _serve(node: Any, look_at_files: Callable[[], bool], supervisor: Super
         else:
             out.print(text, soft_wrap=True)
 
-    await DevelopmentServer(node, told, look_at_files, printed).serve(listening)
+    await DevelopmentServer(node, told, look_at_files, printed, webhooks).serve(listening)

@@ -41,6 +41,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "client_names",
         "client_certificate",
         "client_key",
+        "webhook_secrets",
         "http_origins",
         "insecure",
     ),

@@ -18,6 +18,8 @@ from cluster.core.config import CoreConfig
 from cluster.core.context import CoreContext
 from cluster.core.liveness import Heartbeat, HeartbeatReply
 from cluster.core.outbox import Outbox
+from cluster.documents.http.webhooks import webhook_of
+from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.errors import InvalidRequest, PermissionDenied
 from cluster.ids import MOOT_AUTHORITY, NodeId
 from cluster.session.operations import Kind, Operation
@@ -119,5 +121,7 @@ def check_routed(operation: Operation) -> None:
     if kind == Kind.CONTROL and operation.channel == REFRESH_ISSUER:
         return
     reserved = principal.endswith(_RESERVED) and (principal, kind) not in _GATEWAY_ROLES
+    if reserved and kind == Kind.SEND and operation.channel == HTTP_CHANNEL:
+        reserved = not webhook_of(principal)
     if kind not in _CLIENT_KINDS or reserved or operation.space == SYSTEM_SPACE or operation.cause is not None:
         raise PermissionDenied("a router may forward only the operations of clients on ordinary documents")

@@ -90,6 +90,8 @@ ADDED_CHANNEL = "-added"
 """Applies the tally increments that a gateway's node coalesced from several clients (see handlers/additions.py)."""
 HTTP_CHANNEL = "-http"
 """Carries an HTTP request (see http/requests.py), whose method and path select the handler. Reads use it too."""
+WEBHOOK_PATH = "/-webhook/"
+"""The path prefix of the HTTP requests that are deliveries of signed webhooks."""
 PAGE_CHANNEL = "-page"
 """Carries an HTTP request for a public static file. Only reads use it, and it involves no document."""
 

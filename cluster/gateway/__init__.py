@@ -42,6 +42,9 @@ with `events.py` and writes it.
 | `http_port.py` | serves HTTP on the gRPC port |
 | `http_service.py` | assembles the HTTP and WebSocket handlers |
 | `http_ranges.py` | range requests |
+| `webhooks.py` | converts signed webhook deliveries to operations |
+| `webhook_signatures.py` | the signature schemes of webhook providers |
+| `webhook_secrets.py` | the file of webhook secrets |
 | `http_files.py` | streaming uploads and downloads of large files |
 | `upload_body.py` | reads the body of an upload in chunks |
 | `http_server.py`, `http_connection.py` | the HTTP server, and one HTTP/1.1 connection |

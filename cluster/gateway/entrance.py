@@ -14,6 +14,7 @@ from cluster.gateway.redaction import discreet
 from cluster.gateway.resumption import ResumableSessions
 from cluster.gateway.session import Clock, Dependencies
 from cluster.gateway.unary import UnaryCalls
+from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.http2.unfinished import Unfinished
 
 
@@ -28,11 +29,13 @@ class Entrance:
         clock_ms: Clock | None = None,
         dependencies: Callable[[], Dependencies] = Dependencies,
         randomness: random.Random | None = None,
+        webhooks: WebhookSecrets | None = None,
     ) -> None:
         self.identity = identity
         self.limits = limits or Limits()
         self.clock_ms = clock_ms or _unix_time_ms
         self.dependencies = dependencies
+        self.webhooks = webhooks
         self.backend = FairBackend(discreet(backend, identity), self.limits)
         """The backend as clients see it: wrapped by `fairness`, and in a secure cluster also by `redaction`."""
         self.unary = UnaryCalls(self.backend, self.limits, randomness or random.Random())

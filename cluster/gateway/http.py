@@ -6,6 +6,7 @@
     POST /SPACE/KEY/-add/TALLY       increments a tally by one, or by `?by=`
     GET /SPACE/KEY/-aggregate/NAME   an aggregate over all documents of the space; /NAME/INDEX?... queries an index
     POST /SPACE/KEY/-upload          uploads a file for use in messages to the document; see `http_files`
+    POST /SPACE/KEY/-webhook/NAME    a delivery that is authenticated by its signature; see `webhooks`
     POST /SPACE/KEY/-token           issues the caller a token for this space only. In a plain cluster it is just a name.
                                      With `?if-known`, an unauthenticated caller gets an empty response instead of an error
     OPTIONS                          the CloudEvents webhook handshake
@@ -23,6 +24,7 @@ Invariant: an unknown path and a document that denies the principal get the same
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Callable, Generator, Mapping
 from functools import lru_cache, partial
 from typing import Any, Final
@@ -62,7 +64,7 @@ from cluster.gateway import audit
 from cluster.gateway.calls import Identity
 from cluster.gateway.codec import ShownFile, add_operation, find_operation, shown_blob
 from cluster.gateway.grpc_errors import FailedCall, internal_failure
-from cluster.gateway.guard import STRANGER, Receive, Rules, Scope, Send
+from cluster.gateway.guard import STRANGER, Receive, Rules, Scope, Send, client_of
 from cluster.gateway.http_errors import HIDDEN, NOT_FOUND, Answer, Headers, answer_to, error_answer
 from cluster.gateway.http_files import PATH as UPLOAD_PATH
 from cluster.gateway.http_files import Calls, HttpFiles, Outcome
@@ -74,6 +76,8 @@ from cluster.gateway.limits import IDEMPOTENCY_KEY_BYTES_MAX
 from cluster.gateway.stream_token import StreamToken
 from cluster.gateway.token_identity import MISSING, SCHEME, TOKEN_METADATA, TokenIdentity
 from cluster.gateway.upload_body import UploadBody
+from cluster.gateway.webhook_secrets import WebhookSecrets
+from cluster.gateway.webhooks import verified_operation, webhook_in
 from cluster.gateway.websocket_sessions import PATH as SESSION_PATH
 from cluster.http2.asgi import send_whole
 from cluster.http2.protocol import peer_name
@@ -174,10 +178,12 @@ class HttpEdge:
         watches: Watches,
         has_page: Callable[[str], bool] = lambda space: False,
         unfinished: Unfinished | None = None,
+        webhooks: WebhookSecrets | None = None,
     ) -> None:
         self._calls = calls
         self._files = HttpFiles(calls, unfinished or Unfinished())
         self._watches = watches
+        self._webhooks = webhooks or WebhookSecrets()
         self._identity = identity
         self._has_page = has_page
 
@@ -230,9 +236,12 @@ class HttpEdge:
         A caller without a token may use only some spaces.
         """
         try:
-            space, query, headers = _split_path(scope["raw_path"])[0], _query(scope["query_string"]), _headers(scope["headers"])
+            space, _, path = _split_path(scope["raw_path"])
+            query, headers = _query(scope["query_string"]), _headers(scope["headers"])
         except ClusterError:
             return False  # the handler reports the error later
+        if webhook_in(scope["method"], path):
+            return False  # the signature covers the body, which has not been read yet
         try:
             principal, _ = self._principal(scope, headers, query, space)
         except Unauthenticated as error:
@@ -273,6 +282,8 @@ class HttpEdge:
             raise InvalidRequest("this path accepts only WebSockets: a proxy must forward `Upgrade` and `Connection`")
         query = _query(scope["query_string"])
         space, key, path = _split_path(raw_path)
+        if webhook := webhook_in(method, path):
+            return (yield from self._webhook(scope, DocumentId(space, key), webhook, headers, body))
         if method == "POST" and path == TOKEN_PATH and isinstance(self._identity, TokenIdentity):
             token = self._identity.page_token(peer_name(scope.get("client")), _proof(headers), space)
             return _kept_by_nobody(token.encode(), b"text/plain; charset=utf-8")
@@ -329,6 +340,18 @@ class HttpEdge:
         if operation.kind != _READ:
             return _response(outcome, headers, reads=False)
         return in_part(_response(outcome, headers, reads=True), headers if method == "GET" else {})
+
+    def _webhook(self, scope: Scope, document: DocumentId, name: str, headers: Mapping[str, str], body: bytes) -> Steps:
+        """Verify and deliver a webhook."""
+        try:
+            operation = verified_operation(self._webhooks, document, name, headers, body, time.time())
+        except Unauthenticated as error:
+            audit.failed_proof(client_of(scope)[0], "webhook", error.details["webhook"])
+            raise
+        outcome: Outcome = yield operation
+        if isinstance(outcome, Failure):
+            return error_answer(NOT_FOUND if outcome.reason in HIDDEN else outcome)
+        return _response(outcome, headers, reads=False)
 
     def _consent(self, asked: Operation, path: str, query: dict[str, str]) -> Steps:
         """Respond to the CloudEvents webhook handshake with whether the document accepts a POST at this path.

@@ -85,6 +85,7 @@ TOKEN_NEXT: Final = "send the header `Authorization: Bearer TOKEN`; `moot token 
 NAMES_NEXT: Final = "use one of these names; to allow others, add them to the node's client_names setting"
 SPACES_NEXT: Final = "use another token: `moot token create --space SPACE` issues one for this space"
 """The next steps to suggest in a secure cluster."""
+WEBHOOK_NEXT: Final = "compare the provider's settings with [SPACE.NAME] in this node's webhook_secrets file"
 MAYBE_APPLIED_NEXT: Final = "retry with the same Idempotency-Key; if the request had none, read the document first"
 FORGOTTEN_NEXT: Final = "do not retry: the request was either applied or refused; read the document to find out which"
 PLAIN_CHALLENGE: Final = b"moot-principal"
@@ -127,6 +128,8 @@ def _next_of(failure: Failure) -> str:
     """The next step to suggest to the caller."""
     if failure.reason == errors.Unauthenticated.reason and "cause" in failure.details:
         return TOKEN_NEXT
+    if failure.reason == errors.Unauthenticated.reason and "webhook" in failure.details:
+        return WEBHOOK_NEXT
     if failure.reason == errors.PermissionDenied.reason and "names" in failure.details:
         return NAMES_NEXT
     if failure.reason == errors.PermissionDenied.reason and "spaces" in failure.details:

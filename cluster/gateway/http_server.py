@@ -35,6 +35,7 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.logins import allowed
 from cluster.gateway.session import STOPPING, Clock, Dependencies
 from cluster.gateway.token_identity import TokenIdentity
+from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.gateway.websocket_sessions import WebSocketConnection, WebSocketSessions
 from cluster.http2 import spare_files
 from cluster.http2.asgi import DirectApp, never
@@ -383,9 +384,10 @@ class HttpGateway(_OwnPort):
         clock_ms: Clock | None = None,
         dependencies: Callable[[], Dependencies] = Dependencies,
         origins: Collection[str] = (),
+        webhooks: WebhookSecrets | None = None,
     ) -> None:
         super().__init__(port)
-        self._entrance = Entrance(backend, identity or InsecureHeader(HOST), limits, clock_ms, dependencies)
+        self._entrance = Entrance(backend, identity or InsecureHeader(HOST), limits, clock_ms, dependencies, webhooks=webhooks)
         self._origins = origins
         self._service: HttpService | None = None
 

@@ -30,7 +30,7 @@ class HttpService:
         self, at: Entrance, site: Site, has_page: Callable[[str], bool], allows: Callable[[str], bytes], *, is_further: bool
     ) -> None:
         self._watches = Watches(at.backend, at.limits, at.unfinished)
-        edge = HttpEdge(at.unary, at.identity, self._watches, has_page, at.unfinished)
+        edge = HttpEdge(at.unary, at.identity, self._watches, has_page, at.unfinished, at.webhooks)
         guard = Guard(edge, site, RULES, allows, has_account=edge.has_account, unfinished=at.unfinished)
         files = ClientFiles(guard, site, lambda: at.dependencies().sites)
         self.app: App = LoginPath(files, site, at.identity, at.dependencies)

@@ -31,6 +31,7 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.refusing import crowded, without_tls
 from cluster.gateway.session import STOPPING, Clock, Dependencies
 from cluster.gateway.unauthenticated_streams import UnauthenticatedStreamLimiter
+from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.http2.server import Http2Server
 from cluster.logs import log_event
 from cluster.session.steering import Directory, Page, Steering
@@ -72,6 +73,7 @@ class Gateway:
     access: returns the newest access configuration that the node has.
     dependencies: returns the cluster information that each new session receives.
     origins: other origins whose pages may connect.
+    webhooks: the secrets of signed webhooks. Without them, all deliveries are rejected.
     metrics: builds the application that serves metrics to principals with the observer role in a secure cluster. It is
     optional.
     """
@@ -95,6 +97,7 @@ class Gateway:
         dependencies: Callable[[], Dependencies] = Dependencies,
         origins: Collection[str] = (),
         metrics: Callable[[], App] | None = None,
+        webhooks: WebhookSecrets | None = None,
     ) -> None:
         if api_implementation.Type() == "python":
             # The pure-Python parser has no recursion limit for nested messages (CVE-2025-4565). The compiled one has.
@@ -105,7 +108,8 @@ class Gateway:
         self._also = also
         self._tls = tls
         self._random = randomness or random.Random()
-        self._entrance = at = Entrance(backend, identity or InsecureHeader(host), limits, clock_ms, dependencies, self._random)
+        identity = identity or InsecureHeader(host)
+        self._entrance = at = Entrance(backend, identity, limits, clock_ms, dependencies, self._random, webhooks)
         access = access or (lambda: NO_ACCESS)
         services, places = (documents.SERVICE, admin.SERVICE), UnauthenticatedStreamLimiter()
         self._documents = documents.DocumentService(at)

@@ -27,6 +27,7 @@ from cluster.documents.handlers.flows import WAITS_FIELD
 from cluster.documents.handlers.held_answers import ANSWERS_FIELD
 from cluster.documents.handlers.links import LINKS_FIELD, WOKEN_FIELD
 from cluster.documents.handlers.outbox import OUTBOX_FIELD, decode_delivery
+from cluster.documents.http.webhooks import DELIVERIES_FIELD
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
     HTTP_CHANNEL,
@@ -377,6 +378,7 @@ _KEPT = {
     ASKS_FIELD: "open asks",
     BLOBS_FIELD: "files",
     CONNECTIONS_FIELD: "connections",
+    DELIVERIES_FIELD: "IDs of webhook deliveries",
     FLOWS_FIELD: "suspended flows",
     WAITS_FIELD: "wait conditions of flows",
     LINKS_FIELD: "links",

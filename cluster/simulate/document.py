@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Unpack
 
 import msgspec
 
@@ -34,9 +34,11 @@ from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.handlers.context import EPOCH
 from cluster.documents.handlers.flow_status import FlowStatus, flows_in
+from cluster.documents.http.calls import Answer, Requests, Sent
 from cluster.documents.http.requests import BadRequest
+from cluster.documents.http.webhooks import delivery_payload, webhook_sender
 from cluster.documents.refusal import refusal_of
-from cluster.documents.runtime import HTTP_CHANNEL, OpenAsk, Settings
+from cluster.documents.runtime import HTTP_CHANNEL, WEBHOOK_PATH, OpenAsk, Settings
 from cluster.documents.sandbox.author_types import PREFIX
 from cluster.documents.source import parsed, walk
 from cluster.documents.state import Blob, BlobReference, Refused
@@ -294,6 +296,16 @@ class Simulation:
             Principal.parse(name)
             found = self._visitors[name] = Visitor(self, name)
         return found
+
+    def webhook(self, name: str, *, id: str = "", **sent: Unpack[Sent]) -> Answer:
+        """Deliver a webhook as if its signature were valid. The other arguments and the errors are those of `http.post`.
+
+        id: the delivery's ID, which is new by default. Repeat one to test a redelivery.
+        """
+        http = self.visitor(webhook_sender(self.space, name)).http
+        id = id or f"delivery-{self._node.document(self.document).position}"
+        verified = Requests(lambda request, _payload, _sent: http.run("POST", delivery_payload(request, id)))
+        return verified.post(WEBHOOK_PATH + name, **sent)
 
     def workers(self, *functions: Function[..., Any]) -> None:
         """Run these `@worker` functions to answer the document's asks from now on.

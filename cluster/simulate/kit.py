@@ -20,6 +20,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.documents.declaration.document import Document
+from cluster.documents.http.calls import Answer
 from cluster.documents.views.evaluator import ERRORS_MEMBER
 from cluster.errors import ClusterError, HandlerFailed, InvalidRequest
 from cluster.ids import Principal
@@ -143,6 +144,8 @@ class TestKit:
             case "find":
                 found = simulation.find(request.name, **request.args, by=request.who)
                 return {"rows": found.rows, "next": found.next}
+            case "webhook":
+                return _response(simulation.webhook(request.name, **_sent(request.args)))
             case "present":
                 return self._screens[request.screen].screen.present(request.value)
             case "close":
@@ -152,11 +155,7 @@ class TestKit:
             case "send":
                 return visitor.send(request.name, request.args)
             case "http":
-                if isinstance(body := request.args.get("body"), str):
-                    request.args["body"] = body.encode()
-                got = visitor.http.request(request.name, **request.args)
-                text = got.body.decode(errors="replace")
-                return {"status": got.status, "media_type": got.media_type, "headers": got.headers, "text": text}
+                return _response(visitor.http.request(request.name, **_sent(request.args)))
             case "view":
                 view = visitor.view(request.args)
                 if failure := _failure_in(view, simulation):
@@ -184,6 +183,16 @@ class TestKit:
         Visitor.create(simulation.visitor(request.who or CREATOR), **request.args)
         self._simulations.append(simulation)
         return len(self._simulations) - 1
+
+
+def _sent(args: dict[str, Any]) -> dict[str, Any]:
+    """Decode the arguments of an HTTP request."""
+    return args | {"body": body.encode()} if isinstance(body := args.get("body"), str) else args
+
+
+def _response(answer: Answer) -> dict[str, Any]:
+    text = answer.body.decode(errors="replace")
+    return {"status": answer.status, "media_type": answer.media_type, "headers": answer.headers, "text": text}
 
 
 def _failure_in(view: dict[str, Any] | None, simulation: Simulation) -> HandlerFailed | None:

@@ -456,6 +456,14 @@ export interface Document<S extends Fields, V = unknown, T = unknown> {
   readonly put: Route<S>;
   readonly patch: Route<S>;
   /**
+   * Declares the handler of the signed deliveries to `POST /SPACE/KEY/-webhook/NAME`. A valid signature replaces the gate.
+   * `ctx.cause` is the delivery's ID. Once the handler has succeeded, redeliveries do not run it again.
+   */
+  webhook<B = string>(
+    name: string,
+    of: { body?: Type<B, unknown>; run(doc: Values<S>, ctx: Ctx, args: Empty, request: Request<NoInfer<B>>): Nothing },
+  ): Part<"route">;
+  /**
    * With a path, declares a DELETE route. Without one, declares a handler that decides whether the sender may delete the
    * document.
    */

@@ -35,6 +35,7 @@ export function document(of) {
   const mayDelete = maker("delete", { returns: bool }), deletes = route("route", "DELETE");
   made.get = route("get", "GET");
   for (const method of ["post", "put", "patch"]) made[method] = route("route", method.toUpperCase());
+  made.webhook = (name, part) => made.post(`/-webhook/${name}`, part);
   made.delete = (...given) => (given.length > 1 ? deletes : mayDelete)(...given);
   made.link = (source, part) => maker("link", linkTo(source, part.key, false))(part);
   made.links = (source, part) => maker("link", linkTo(source, part.keys, true))(part);

@@ -32,6 +32,8 @@ export function assertHidden<S>(scenario: (secret: S) => Promise<unknown>, optio
 export interface Simulation<M> {
   /** Returns a client that acts as the given principal, such as "ann@acme". */
   visitor(who: string): Visitor<M>;
+  /** Delivers a webhook as if its signature were valid. Repeat an `id` to test a redelivery. */
+  webhook(name: string, sent?: Sent & { id?: string }): Promise<Answer>;
   /** Creates another document in the same cluster, to test links and messages. Both documents share one clock. */
   beside<O = M>(...given: Creation<O, Omit<Options, "seed">>): Promise<Simulation<O>>;
   /**

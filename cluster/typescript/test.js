@@ -81,6 +81,7 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
   const on = (request) => ask({ ...request, of });
   const simulation = {
     beside: (args, options) => created({ do: "beside", of }, args, options),
+    webhook: (name, args = {}) => on({ do: "webhook", name, args }),
     visitor: (who) => ({
       send: (name, args = {}) => on({ do: "send", who, name, args }),
       http: (method, path, sent = {}) => on({ do: "http", who, name: method, args: { path, ...sent } }),

@@ -66,6 +66,7 @@ from cluster.gateway.identity import Caller, principals_of
 from cluster.gateway.limits import Limits
 from cluster.gateway.login_path import LoginPath
 from cluster.gateway.session import STOPPING, Dependencies
+from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.gateway.websocket_sessions import WebSocketSessions
 from cluster.ids import DocumentId
 from cluster.session.operations import Failure, Kind, Operation, Reply
@@ -180,10 +181,12 @@ class DevelopmentServer:
         told: Callable[[dict[str, Any]], None],
         look_at_files: Callable[[], bool] | None = None,
         printed: Callable[[str], None] | None = None,
+        webhooks: WebhookSecrets | None = None,
     ) -> None:
         self._node = node
         self._workers = None if printed is None else DevelopmentWorkers(node, printed, self._notify)
         self._told = told
+        self._webhooks = webhooks
         self._look_at_files = look_at_files or node.look_at_files
         self._changed = asyncio.Event()
         self._code_revision = 1
@@ -214,7 +217,9 @@ class DevelopmentServer:
         backend = DevelopmentBackend(self._node, self._notify)
         watches = Watches(backend, Limits())
         identity = AnyPrincipal()
-        edge = HttpEdge(DocumentRequests(self._node, self._notify), identity, watches, lambda space: True)
+        edge = HttpEdge(
+            DocumentRequests(self._node, self._notify), identity, watches, lambda space: True, webhooks=self._webhooks
+        )
         files = ClientFiles(Guard(edge, site, RULES), site)
         documents = LoginPath(files, site, identity, self._dependencies)
         self._sessions = WebSocketSessions(backend, Limits(), identity, _unix_ms, self._dependencies, site)

@@ -52,6 +52,7 @@ from cluster.documents.handlers.flows import flow_fields, flows_of, with_answer
 from cluster.documents.handlers.links import link_fields
 from cluster.documents.handlers.outbox import outbox_field
 from cluster.documents.http.routes import read_route
+from cluster.documents.http.webhooks import delivery_fields
 from cluster.documents.runtime import (
     CONNECT_CHANNEL,
     CONSTRUCT_CHANNEL,
@@ -203,6 +204,8 @@ class _ClassReader:
             declaration.fields |= hidden_store()
         if declaration.alarms or declaration.answers:
             declaration.fields |= hidden_fields()
+        if declaration.routes.webhooks:
+            declaration.fields |= delivery_fields()
         if declaration.connect or declaration.disconnect:
             declaration.fields |= connection_fields()
             declaration.connect = declaration.connect or Channel(CONNECT_CHANNEL, do_nothing, (), None)

@@ -19,7 +19,8 @@ from datetime import datetime
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
-from cluster.documents.meter import METER, check_loading
+from cluster.documents.meter import METER, check_loading, check_newer
+from cluster.documents.runtime import WEBHOOK_PATH
 from cluster.documents.state import FieldOptions, Record, StateRoot, Window
 from cluster.documents.state.census import note_marker
 from cluster.documents.state.fields import ABSENT, check_option
@@ -226,6 +227,17 @@ class _On:
         """
         _check_policy("allow", allow)
         return _routed(Mark("write-http", allow, method=method, path=path))
+
+    def webhook(self, name: str) -> Callable[[F], F]:
+        """Handles the signed deliveries to `POST /SPACE/KEY/-webhook/NAME`: `(self, ctx, request: Request) -> None`.
+
+        A valid signature replaces the gate. `ctx.cause` is the delivery's ID. Once the handler has succeeded, redeliveries do
+        not run it again.
+        """
+        check_newer(4)
+        if not isinstance(name, str):
+            raise TypeError('a webhook needs a name, as in @on.webhook("payments")')
+        return self.http(WEBHOOK_PATH + name)
 
 
 class _Read:

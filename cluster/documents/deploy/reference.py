@@ -56,6 +56,7 @@ _GUIDES: Final = {
     "on.connect": "presence.md#connect-and-disconnect-handlers",
     "on.disconnect": "presence.md#connect-and-disconnect-handlers",
     "on.http": "web.md",
+    "on.webhook": "webhooks.md",
     "on.link": "together.md#links",
     "on.upgrade": "versions.md#upgrade-hooks",
     "read.export": "together.md#links",

@@ -50,7 +50,10 @@ from cluster.documents.handlers.outbox import (
     decode_delivery,
     shows_fault,
 )
+from cluster.documents.http import webhooks
 from cluster.documents.http.get_requests import respond
+from cluster.documents.http.requests import decoded
+from cluster.documents.http.routes import Webhook
 from cluster.documents.meter import METER, Exhausted, charge
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import (
@@ -530,6 +533,8 @@ class DocumentInstance:
             if invocation.channel == ADDED_CHANNEL:
                 return self._add(invocation)
             channel = self._program.handler(invocation.channel, invocation.payload)
+            if isinstance(channel, Webhook) and channel.webhook == webhooks.webhook_of(str(invocation.sender)):
+                return self._take_webhook(channel, invocation)
             if invocation.channel == DELETE_CHANNEL:
                 return self._delete(channel, invocation)
         return self.run_channel(channel, invocation)
@@ -540,6 +545,16 @@ class DocumentInstance:
         if outcome.code is _OK and self.pending is not None and (lost := lost_with(self._root)):
             outcome.error, outcome.error_id = lost, error_id_of(invocation)
         return outcome
+
+    def _take_webhook(self, route: Webhook, invocation: Invocation) -> Outcome:
+        """Run a delivery that a gateway has verified, unless it has already succeeded."""
+        id = decoded(invocation.payload).headers.get(webhooks.ID_HEADER)
+        if not id:
+            return Outcome(Code.DENIED, _DENIED)
+        if webhooks.has_run(self._root, route.webhook, id):
+            return Outcome(_OK, webhooks.DUPLICATE)
+        record = partial(webhooks.record, self._root, route.webhook, id, invocation.now_ms)
+        return self.run_channel(route, invocation, Trigger(id, record, undone_by_refusal=True))
 
     def _add(self, invocation: Invocation) -> Outcome:
         """Apply a batch of tally increments, skipping those of principals that are denied."""
@@ -755,6 +770,8 @@ class DocumentInstance:
 
         A policy that fails denies access, and the failure is reported to operators.
         """
+        if channel.name == MISSING_CHANNEL and self._is_webhook(who):
+            return None
         journal = self._journal
         journal.read_only = True
         denied = _DENIED
@@ -802,10 +819,15 @@ class DocumentInstance:
 
     def admits(self, who: Principal, channel: str = "") -> bool:
         """See runtime.Instance."""
-        if self._gate is not None and not self._evaluator.allows(self._gate, who):
+        if self._gate is not None and not self._is_webhook(who) and not self._evaluator.allows(self._gate, who):
             return False
         found = self._channels.get(channel)
         return found is None or found.allow is None or self._evaluator.allows(found.allow, who)
+
+    def _is_webhook(self, who: Principal) -> bool:
+        """Whether a principal represents one of this class's webhooks, whose signatures replace the gate."""
+        names = self._program.declaration.routes.webhooks
+        return bool(names) and webhooks.webhook_of(str(who)) in names
 
     # State and views
 

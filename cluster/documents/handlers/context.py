@@ -256,7 +256,7 @@ class Command(FlowCalls):
     index: the command's index in the document's history.
     cause: identifies what triggered the command. In an alarm handler it is the alarm's id, and in an answer handler it is the
     id that `ctx.ask` or `ctx.send` returned. In a connect or disconnect handler it is the connection's name, and in a link
-    handler it is the key of the exporting document. Otherwise it is empty.
+    handler it is the key of the exporting document. In a webhook it is the delivery's ID. Otherwise it is empty.
     """
 
     __slots__ = (

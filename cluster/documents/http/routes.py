@@ -19,7 +19,7 @@ import msgspec
 
 from cluster.documents import canonical_json
 from cluster.documents.declaration.channels import Channel, Refuse
-from cluster.documents.declaration.document import Mark
+from cluster.documents.declaration.document import Mark, marks_of
 from cluster.documents.handlers.context import Command
 from cluster.documents.http.requests import (
     JSON_MEDIA_TYPE,
@@ -35,8 +35,9 @@ from cluster.documents.http.requests import (
     decoded,
 )
 from cluster.documents.http.static_files import STATIC, StaticFile
+from cluster.documents.http.webhooks import WEBHOOK_NAME
 from cluster.documents.meter import METER, charge_items
-from cluster.documents.runtime import HTTP_CHANNEL
+from cluster.documents.runtime import HTTP_CHANNEL, WEBHOOK_PATH
 from cluster.documents.state import StateType
 from cluster.documents.views.record_redaction import PolicyCheck, Redactor
 from cluster.errors import UnknownRoute
@@ -200,6 +201,28 @@ class Route(Channel):
         return shown | ({"query": _types(self.query.items())} if self.query else {})
 
 
+class Webhook(Route):
+    """The route of a signed webhook.
+
+    Its policy denies everyone, which closes every ordinary way to a handler. Only `DocumentInstance._take_webhook` skips it.
+    """
+
+    __slots__ = ("webhook",)
+
+    def __init__(self, function: Callable[..., Any], path: str, given: frozenset[str], body: Body) -> None:
+        super().__init__(function, "POST", path, tuple(parts_of(path)), given, {}, body, lambda document, who: False)
+        self.webhook = path.removeprefix(WEBHOOK_PATH)
+        if body.shown is None:
+            self.show = _acknowledged
+
+
+def _acknowledged(response: Response) -> dict[str, Any]:
+    """Encode a webhook's response. An error status would request a redelivery, which would be dropped as a duplicate."""
+    if response.status >= 300:
+        raise ValueError("a webhook must respond with a 2xx status; raise a refusal to reject the delivery")
+    return answered(response)
+
+
 def _types(named: Iterable[str | tuple[str, bool]]) -> dict[str, Any]:
     """The JSON Schema of each path or query parameter."""
     return {one[0]: {"type": "integer" if one[1] else "string"} for one in named if not isinstance(one, str)}
@@ -229,12 +252,14 @@ _line_of = msgspec.json.Decoder(_Line).decode
 class Routes:
     """The routing table of a document class: its HTTP handlers, and the static files of its bundle."""
 
-    __slots__ = ("_by_text", "all", "files", "page")
+    __slots__ = ("_by_text", "all", "files", "page", "webhooks")
 
     def __init__(self) -> None:
         self.all: list[Route] = []
         self._by_text: dict[tuple[str, str], Route] = {}
         """The routes without path parameters, by method and path. Literals take precedence, so a match here is final."""
+        self.webhooks: set[str] = set()
+        """The names of the webhooks among the routes."""
         self.files: Mapping[str, StaticFile] = {}
         self.page = ""
         """The path of the public page served at "/". If it is set, all static files are public."""
@@ -248,6 +273,8 @@ class Routes:
             return f"at most {ROUTES_MAX} HTTP handlers are allowed per class"
         if route.is_text:
             self._by_text[route.method, route.path] = route
+        if isinstance(route, Webhook):
+            self.webhooks.add(route.webhook)
         self.all.append(route)
         self.all.sort(key=lambda one: [(not isinstance(part, str), str(part)) for part in one.parts])
         if METER.semantics >= 3:  # older formats also order routes by the names of their parameters
@@ -320,8 +347,22 @@ def read_route(
     body = _body(hints, type_of_result, refuse)
     if body is None:
         return None
+    if METER.semantics >= 4 and mark.path.startswith(WEBHOOK_PATH):
+        return Webhook(function, mark.path, given, body) if _is_valid_webhook(function, mark, refuse) else None
     parts = tuple(part if name is None else (name, name in numbers) for part, name in names)
     return Route(function, mark.method, mark.path, parts, given, query, body, mark.allow)
+
+
+def _is_valid_webhook(function: Callable[..., Any], mark: Mark, refuse: Refuse) -> bool:
+    if mark.method != "POST" or mark.allow is not None:
+        refuse("http-route", f"{WEBHOOK_PATH} is reserved for signed webhooks", "declare a webhook, or choose another path")
+    elif not WEBHOOK_NAME.match(mark.path.removeprefix(WEBHOOK_PATH)):
+        refuse("http-route", "the name of a webhook must match [a-z][a-z0-9_-]*", "choose another name")
+    elif other := next((one for one in marks_of(function) if not str(one.path).startswith(WEBHOOK_PATH)), None):
+        refuse("decorators", f"{other} would run this webhook without a signature", "write two functions")
+    else:
+        return True
+    return False
 
 
 def _path(path: object, refuse: Refuse) -> list[tuple[str, str | None]] | None:

@@ -14,6 +14,7 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.logins import providers
 from cluster.gateway.server import Gateway
 from cluster.gateway.session import Dependencies
+from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.admin.context import AdminContext
@@ -224,6 +225,7 @@ def _client_gateway(
             clock_ms=sessions.cluster_ms,
             dependencies=sessions.dependencies,
             origins=config.http_origins,
+            webhooks=WebhookSecrets(config.webhook_secrets),
         )
     return Gateway(
         backend,
@@ -238,6 +240,7 @@ def _client_gateway(
         names=security.names,
         dependencies=sessions.dependencies,
         origins=config.http_origins,
+        webhooks=WebhookSecrets(config.webhook_secrets),
         metrics=metrics,
     )
 
@@ -261,6 +264,7 @@ def _http_gateway(
         clock_ms=sessions.cluster_ms,
         dependencies=sessions.dependencies,
         origins=config.http_origins,
+        webhooks=WebhookSecrets(config.webhook_secrets),
     )
 
 

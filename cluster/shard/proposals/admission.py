@@ -25,6 +25,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final, Generic, NamedTuple, TypeVar
 
+from cluster.documents.http.webhooks import webhook_of
 from cluster.empty import NO_ITEMS
 from cluster.ids import MOOT_AUTHORITY, LogIndex
 from cluster.session.operations import Operation
@@ -74,6 +75,11 @@ Arrived = list[tuple[StreamKey, list[Operation]]]
 
 _payer = attrgetter("space", "principal")
 _CLUSTER: Final = f"@{MOOT_AUTHORITY}"
+
+
+def _is_external(principal: str) -> bool:
+    """Whether a principal's commands come from outside the cluster, and may therefore be shed."""
+    return not principal.endswith(_CLUSTER) or bool(webhook_of(principal))
 
 
 class Refused(NamedTuple):
@@ -444,7 +450,7 @@ class Admission:
         pace, room_ms, spaces = self._pace, 0.0, []
         for place, space in enumerate(self._spaces.queues.values()):
             queues = space.principals.queues.items()
-            waiting = [(who.length, who) for name, who in queues if who.commands and not name.endswith(_CLUSTER)]
+            waiting = [(who.length, who) for name, who in queues if who.commands and _is_external(name)]
             heapq.heapify(waiting)
             spaces.append((sum(length for (length, _), _ in waiting), place, waiting))
             room_ms += spaces[-1][0]
