@@ -71,6 +71,10 @@ def up(
     traces: Annotated[
         str, typer.Option("--traces", help="Endpoint to which newly started nodes export traces of all calls.", metavar="URL")
     ] = "",
+    webhook_secrets: Annotated[
+        Path | None,
+        typer.Option("--webhook-secrets", help="TOML file of webhook secrets, for nodes started from now on.", metavar="FILE"),
+    ] = None,
     timeout: Within = HEALTHY_TIMEOUT_S,
 ) -> None:
     """Start a local cluster and deploy the example document types.
@@ -91,8 +95,14 @@ def up(
     Example: moot up --nodes 3 --detach && moot status
     """
     require_supported_python()
+    if webhook_secrets is not None:
+        from cluster.gateway.webhook_secrets import WebhookSecrets
+
+        WebhookSecrets(str(webhook_secrets))  # reports an invalid file before anything has changed
     with preferred(PORT_BASE) as near:
         local = _made(folder, nodes, shards, secure, near)
+        if webhook_secrets is not None:
+            local.use_webhook_secrets(webhook_secrets)
         if routers is not None:
             local.scale_routers(routers)
         local.check_ports(*local.servers)

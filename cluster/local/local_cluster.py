@@ -359,6 +359,12 @@ class LocalCluster:
             credential = RouterCredential.issue(secrets, (HOST, "localhost"), time.time())
             replace_file(self.directory(router) / ROUTER_CREDENTIAL, credential.encode().encode())
 
+    def use_webhook_secrets(self, file: Path) -> None:
+        """Set `webhook_secrets` for every later start of a node or router."""
+        with self._locked():
+            self._registry.settings["webhook_secrets"] = str(file.absolute())
+            self._save()
+
     def scale_routers(self, count: int) -> None:
         """Set the number of routers. Surplus ones are stopped, and new ones are not started."""
         with self._locked():
@@ -519,6 +525,8 @@ class LocalCluster:
 
         Raises AddressTaken.
         """
+        if webhook_secrets := self._registry.settings.get("webhook_secrets"):  # moot.toml may predate this setting
+            flags = (*flags, "--webhook-secrets", str(webhook_secrets))
         with self._locked():
             if self.process(node) is not None:
                 return False

@@ -12,7 +12,7 @@ import pytest
 from cluster.documents.handlers.outbox import Delivery
 from cluster.documents.http import webhooks
 from cluster.documents.runtime import DELIVER_CHANNEL, HTTP_CHANNEL, Code, Invocation
-from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied, UnknownChannel
+from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied, UnknownChannel, UnknownRoute
 from cluster.ids import Principal
 from cluster.simulate import Simulation, load, simulate
 from cluster.simulate.kit import TestKit
@@ -61,7 +61,7 @@ def test_a_delivery_runs_until_it_succeeds_and_never_again(till: Simulation, tmp
     assert screen.view == {"ran": ["a"]}
     screen.close()
     till.restart()
-    (tmp_path / "later.py").write_text(SOURCE + "    more: int = 0\n")
+    (tmp_path / "later.py").write_text(SOURCE.replace("(Document,", "(Document, version=2,") + "    more: int = 0\n")
     till.deploy(load(tmp_path / "later.py"))
     till.advance(timedelta(days=29))
     assert [till.webhook(name, id="a").status for name in ("orders", "payments")] == [200, 204]
@@ -92,6 +92,12 @@ def test_no_other_sender_reaches_the_handler(till: Simulation) -> None:
     sent = Invocation(DELIVER_CHANNEL, message, Principal("document:till/other", "moot"), 0, bytes(16), 99)
     assert till._instance().fire(sent).code is Code.DENIED
     assert till.state["ran"] == ["a"]
+
+
+def test_path_parameters_do_not_acknowledge_an_undeclared_webhook(tmp_path: Path) -> None:
+    other = '    @on.http("/{a}/{b}")\n    def other(self, ctx: Command, a: str, b: str) -> None: pass\n'
+    with pytest.raises(UnknownRoute):
+        simulated(tmp_path, SOURCE + other).webhook("refunds")
 
 
 @pytest.mark.parametrize(

@@ -138,7 +138,7 @@ class Route(Channel):
     query: the handler's query parameters, and whether each is an integer.
     """
 
-    __slots__ = ("given", "is_text", "method", "parts", "path", "query")
+    __slots__ = ("_reserved", "given", "is_text", "method", "parts", "path", "query")
 
     def __init__(
         self,
@@ -162,6 +162,8 @@ class Route(Channel):
         self.is_text = all(isinstance(part, str) for part in parts)
         self.given = given
         self.query = query
+        self._reserved = WEBHOOK_PATH.strip("/") if METER.semantics >= 4 and not self.is_text else None
+        """A first component that no path parameter matches."""
 
     @property
     def shape(self) -> tuple[str, ...]:
@@ -170,7 +172,7 @@ class Route(Channel):
 
     def fits(self, parts: list[str]) -> bool:
         """Whether the components of a path match this route."""
-        if len(parts) != len(self.parts):
+        if len(parts) != len(self.parts) or parts[:1] == [self._reserved]:
             return False
         return all(_fits(wanted, part) for wanted, part in zip(self.parts, parts, strict=True))
 
