@@ -145,6 +145,7 @@ class Simulation:
         self._together.append(self)
         LIVING.add(self)  # registered early, so that it is reported even if the rest fails
         self._visitors: dict[str, Visitor] = {}
+        self._deliveries = itertools.count(1)
         self.answering: Answering | None = None
         self._program: DocumentProgram | None = None
         self.messages: dict[str, str] = {}
@@ -303,7 +304,7 @@ class Simulation:
         id: the delivery's ID, which is new by default. Repeat one to test a redelivery.
         """
         http = self.visitor(webhook_sender(self.space, name)).http
-        id = id or f"delivery-{self._node.document(self.document).position}"
+        id = id or f"delivery-{next(self._deliveries)}"
         verified = Requests(lambda request, _payload, _sent: http.run("POST", delivery_payload(request, id)))
         return verified.post(WEBHOOK_PATH + name, **sent)
 
