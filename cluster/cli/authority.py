@@ -103,7 +103,7 @@ def add(
     With --client-id, pages that the cluster serves can call client.login(). Register https://NODE/-/login as a redirect URI at
     the issuer.
 
-    With --anonymous, a caller without a token acts as anyone@NAME. Use this for public pages and webhooks.
+    With --anonymous, a caller without a token acts as anyone@NAME. Use this for public pages and unsigned webhooks.
 
     Exit codes: 0 added, or already present. 2 invalid usage or file. 3 no node is reachable. 4 rejected.
 
