@@ -62,6 +62,7 @@ Clients and operators:
     endings.py              lets documents expire and delete themselves
     final_phase.py          what those two phases share
     uploading.py            clients that upload large files
+    webhooks.py             a provider that redelivers webhooks
     transfers.py            exports a space and imports it into another
     orders.py               operator requests with known expected responses
     thaws.py                thaws frozen documents

@@ -62,7 +62,7 @@ class Endings(FinalPhase):
     def run(self) -> None:
         """Run the phase. Raises Violation."""
         world, (hall, *left) = self._world, WATCHED
-        self._detach_checkers()
+        self._world.dismiss_workloads()
         world.observers[Observer.turned].append(self._expiries)
         self._decide("deploy", {"space": SPACE, "bundle": base64.b64encode(from_path(SOURCE).encode()).decode()})
         self._await(lambda: [f"{node.name} lags" for node in world.running() if not node.core.metadata.find_space(SPACE)])

@@ -30,13 +30,6 @@ class FinalPhase:
         self._space = space
         self._source = world.streams.named(name)
 
-    def _detach_checkers(self) -> None:
-        """Stop the checkers that follow the workload's documents."""
-        world = self._world
-        kept = (world.consensus, world.commands, world.replicas, world.story, world.routers)  # the last two connect nodes
-        for observers in world.observers.values():
-            observers[:] = [each for each in observers if each in kept]
-
     def _crash(self, within_ms: float) -> None:
         """Crash one node soon, and restart it after a while."""
         world, source = self._world, self._source

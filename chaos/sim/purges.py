@@ -42,7 +42,7 @@ class Purges(FinalPhase):
     def run(self) -> None:
         """Run the phase. Raises Violation."""
         world = self._world
-        self._detach_checkers()
+        world.dismiss_workloads()
         self._decide("require", {"protocol": 4})
         self._await(lambda: [f"{node.name} lags" for node in world.running() if node.core.metadata.semantics < 4])
         before = [self._ask(Kind.CREATE, key, b"{}") for key in KEYS]

@@ -16,6 +16,7 @@ from cluster.gateway.resumption import ResumableSessions
 from cluster.gateway.session import Clock, Dependencies
 from cluster.gateway.token_identity import TokenIdentity
 from cluster.gateway.unary import UnaryCalls
+from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.http2.unfinished import Unfinished
 
 
@@ -30,11 +31,13 @@ class Entrance:
         clock_ms: Clock | None = None,
         dependencies: Callable[[], Dependencies] = Dependencies,
         randomness: random.Random | None = None,
+        webhooks: WebhookSecrets | None = None,
     ) -> None:
         self.identity = identity
         self.limits = limits or Limits()
         self.clock_ms = clock_ms or _unix_time_ms
         self.dependencies = dependencies
+        self.webhooks = webhooks
         guests = identity.guests if isinstance(identity, TokenIdentity | InsecureHeader) else None
         self.backend = FairBackend(discreet(backend, identity), self.limits, guests=guests)
         """The backend as clients see it: wrapped by `fairness`, and in a secure cluster also by `redaction`."""

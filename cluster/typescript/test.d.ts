@@ -34,6 +34,8 @@ export interface Simulation<M> {
   visitor(who: string): Visitor<M>;
   /** Returns a client that acts as a guest. The same name always yields the same guest. */
   guest(name: string): Visitor<M>;
+  /** Delivers a webhook as if its signature were valid. Repeat an `id` to test a redelivery. */
+  webhook(name: string, sent?: Sent & { id?: string }): Promise<Answer>;
   /** Creates another document in the same cluster, to test links and messages. Both documents share one clock. */
   beside<O = M>(...given: Creation<O, Omit<Options, "seed">>): Promise<Simulation<O>>;
   /**

@@ -94,6 +94,7 @@ async function created(how, args = {}, { by, seed, key, path } = {}) {
   const simulation = {
     beside: (args, options) => created({ do: "beside", of }, args, options),
     guest: (name) => simulation.visitor(`~${createHash("sha256").update(name).digest("hex").slice(0, 32)}@guest`),
+    webhook: (name, args = {}) => on({ do: "webhook", name, args }),
     visitor: (who) => ({
       who,
       adoptGuest: (guest) => on({ do: "adopt", who, name: guest.who }),

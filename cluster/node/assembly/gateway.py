@@ -16,6 +16,7 @@ from cluster.gateway.limits import Limits
 from cluster.gateway.logins import providers
 from cluster.gateway.server import Gateway
 from cluster.gateway.session import Dependencies
+from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.gossip.messages import State
 from cluster.ids import NodeId
 from cluster.node.admin.context import AdminContext
@@ -241,6 +242,7 @@ def _client_gateway(
             clock_ms=sessions.cluster_ms,
             dependencies=sessions.dependencies,
             origins=config.http_origins,
+            webhooks=WebhookSecrets(config.webhook_secrets),
         )
     return Gateway(
         backend,
@@ -255,6 +257,7 @@ def _client_gateway(
         names=security.names,
         dependencies=sessions.dependencies,
         origins=config.http_origins,
+        webhooks=WebhookSecrets(config.webhook_secrets),
         metrics=metrics,
     )
 
@@ -279,6 +282,7 @@ def _http_gateway(
         clock_ms=sessions.cluster_ms,
         dependencies=sessions.dependencies,
         origins=config.http_origins,
+        webhooks=WebhookSecrets(config.webhook_secrets),
     )
 
 
