@@ -204,8 +204,10 @@ def _other_answer(exported: dict[str, Any], place: int, payload: str | None, set
     given = canonical_json.decode(exported["commands"][place]["payload"].encode())
     kind = None if before is None or before.pending is None else before.pending.answer_type(given["ask"])
     if payload is not None:
-        limits = {"bytes_max": settings.payload_bytes_max, "depth_max": settings.payload_depth_max}
-        given = canonical_json.parse(payload.encode(), **limits) | {"ask": given["ask"]}
+        other = canonical_json.parse(
+            payload.encode(), bytes_max=settings.payload_bytes_max, depth_max=settings.payload_depth_max
+        )
+        given = other | {"ask": given["ask"]}
     elif "value" in given:
         given["value"] = another(given["value"], kind)
     return canonical_json.encode(given).decode()

@@ -95,7 +95,8 @@ class Changes:
     @property
     def newest(self) -> int:
         """The index of the last entry that changed a document."""
-        return max([self.passed, *[listing[-1][0] for listing in (self._taking, self._others) if listing]])
+        indexes: list[int] = [listing[-1][0] for listing in (self._taking, self._others) if listing]
+        return max([self.passed, *indexes])
 
     def between(self, cursor: Cursor, last: int) -> Iterator[Place]:
         """Return the changes after a cursor and up to entry `last`, in order."""
