@@ -53,12 +53,16 @@ def holds_documents(replica: ShardReplica, space: str) -> bool:
 
 
 class Proposer:
-    """The jobs with which a leader proposes purges. They end with its term."""
+    """The jobs with which a leader proposes purges. They end with its term.
 
-    def __init__(self, replica: ShardReplica, turn: ReadyBuilder, clock: Callable[[], float]) -> None:
+    stamp: returns the leader's estimate of the wall clock (`Clocks.stamp`).
+    """
+
+    def __init__(self, replica: ShardReplica, turn: ReadyBuilder, clock: Callable[[], float], stamp: Callable[[], int]) -> None:
         self._replica = replica
         self._turn = turn
         self._clock = clock
+        self._stamp = stamp
         self._term = replica.request_tracker.led_term
 
     def purge_spaces(self, deleted: frozenset[str]) -> Job:
@@ -149,7 +153,12 @@ class Proposer:
         for (space, _), record in records.items():
             floors = merged(floors, {space: purges.floor_of(record, cache.lineage, deleted=space in replica.metadata.deleted)})
         cache.proposed_floors = merged(cache.proposed_floors, floors)
+        self._advance_time()
         return replica.request_tracker.propose_now(list(map(purges.command, records)), self._clock(), self._turn) is not None
+
+    def _advance_time(self) -> None:
+        """Give the next entry the current time. With that of the previous entry, a restore to a time in between would purge."""
+        self._replica.request_tracker.clock.keep(self._clock(), self._stamp())
 
 
 class Sweeper:

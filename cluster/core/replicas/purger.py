@@ -84,7 +84,8 @@ class Purger:
             self._start(replica, "sweep", sweeper.sweep(lambda: self._start(replica, "log", sweeper.truncate_log())))
 
     def _proposer(self, replica: ShardReplica) -> Proposer:
-        return Proposer(replica, self._context.turn, lambda: self._now_ms)
+        turn, clocks = self._context.turn, self._context.clocks
+        return Proposer(replica, turn, lambda: self._now_ms, lambda: clocks.stamp(replica, clocks.read_ms(self._now_ms)))
 
     def _start(self, replica: ShardReplica, kind: _Kind, job: Job) -> None:
         self._running[replica.id, kind] = _Running(replica, job, self._now_ms)

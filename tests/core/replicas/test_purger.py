@@ -124,7 +124,8 @@ def test_a_creation_in_flight_is_not_purged() -> None:
     replica = client.node.core.replicas[SHARD]
     creation = client.submit(Kind.CREATE, KEY)
     world.run_until(lambda: replica.raft.last_index > replica.applied)
-    next(purging.Proposer(replica, client.node.core._turn, lambda: world.now_ms).purge_erased(world.wall_ms))
+    proposer = purging.Proposer(replica, client.node.core._turn, lambda: world.now_ms, lambda: world.wall_ms)
+    next(proposer.purge_erased(world.wall_ms))
     assert client.reply_to(creation).epoch == 2
     assert client.insist(Kind.SEND, KEY, "add", {"amount": 1}).index == 2
 
@@ -260,7 +261,9 @@ def test_a_late_repair_does_not_bring_back_a_purged_document() -> None:
 
 def test_a_purge_stops_when_a_recovery_has_lost_the_deletion() -> None:
     world, client = started(CoreConfig())
-    proposer = purging.Proposer(client.node.core.replicas[SHARD], client.node.core._turn, lambda: world.now_ms)
+    proposer = purging.Proposer(
+        client.node.core.replicas[SHARD], client.node.core._turn, lambda: world.now_ms, lambda: world.wall_ms
+    )
     for _ in proposer.purge_spaces(frozenset({"tally"})):
         client.result(Kind.SEND, "other", "add", {"amount": 1})
 
