@@ -12,7 +12,7 @@ from chaos.mutants.reach import in_episode as _in
 from cluster.archive import packs
 from cluster.archive.retention import Fork
 from cluster.core.archiving import archiver as archiving
-from cluster.core.archiving import logs
+from cluster.core.archiving import bases, logs
 from cluster.core.archiving.archiver import Archiver
 from cluster.core.archiving.audit import Auditor
 from cluster.core.archiving.bases import Base
@@ -34,6 +34,7 @@ from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
 from cluster.restore.provenance import Provenance
 from cluster.shard.archived import Archived, LogHold
+from cluster.shard.purging import Proposer
 from cluster.shard.replica import ShardReplica
 
 MUTANTS, mutant = collector()
@@ -281,6 +282,16 @@ def discarded_changes_count_as_saved(patch: Patch) -> None:
 @mutant("a base waits indefinitely for a parked document", _in("parked-during-base"), checker="archives")
 def parked_document_blocks_bases(patch: Patch) -> None:
     patch.set(Base, "is_ahead", False)
+
+
+@mutant("a purge has the timestamp of the previous entry", _in("purge-during-base"), checker="losses")
+def purge_backdated(patch: Patch) -> None:
+    patch.set(Proposer, "_advance_time", lambda proposer: None)
+
+
+@mutant("a base hides that it lacks purged documents", _in("purge-during-base"), checker="losses")
+def purge_hidden_by_base(patch: Patch) -> None:
+    patch.set(bases, "_last_purge", lambda replica: 0)
 
 
 @mutant("files count as archived however late their commands are", _in("file-ahead-of-log"), checker="archives")

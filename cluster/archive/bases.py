@@ -39,7 +39,7 @@ class BaseEnd(Struct, frozen=True, array_like=True):
 
     objects: the number of objects that hold the base's checkpoints.
     term: the term of the entry at the base's point.
-    through: the highest log index that any checkpoint includes.
+    through: the highest log index that any checkpoint includes, or that may have purged one.
     now_ms: the shard's time at the base's point. The entries up to `through` may be later.
     start, end: the range of key hashes that the shard owned.
     recovered, lines: the shard's lineage, as in its Raft configuration.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from itertools import count
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
@@ -11,10 +12,12 @@ from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import BUNDLE, CLIENT
 from chaos.sim.disasters.world import HaltingNode
 from cluster.archive.names import CODE
-from cluster.ids import NodeId, ShardId
-from cluster.restore.restore import draft_restore
+from cluster.ids import DocumentId, NodeId, ShardId
+from cluster.restore.catalog import sound
+from cluster.restore.restore import draft_restore, plan_restore
 from cluster.session.operations import Kind, Operation
 from cluster.storage.engine import Batch, Family
+from cluster.storage.keys import document_of
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -98,6 +101,44 @@ async def parked_during_base(stage: Stage) -> None:
         raise Violation("archives", "a parked document keeps another shard from getting a base")
     delattr(core.aborts, "_decide")
     await stage.write()
+
+
+async def purge_during_base(stage: Stage) -> None:
+    """A space is deleted while an idle shard writes a base. A restore targets a time before the deletion."""
+    world, traffic = stage.world, stage.traffic
+    await stage.elect(FIRST, N1)
+    await traffic.deploy_space(SPACE, _version(0))
+    core = world.nodes[N1].core
+    key = next(key for key in map(str, count()) if core.replicas[FIRST].cache.owns(SPACE, key))
+    await traffic.insist(Operation(0, Kind.CREATE, SPACE, key, CLIENT, "", b"{}"))
+    created = core.replicas[FIRST].applied
+    await stage.complete_archive()
+    assert core.archiver is not None, "the episode has an archive"
+    writer, archive = core.archiver._bases, world.stores.archive_of(world.machines.cluster)
+    save = writer._save
+
+    def save_after_purge(base: Base) -> None:
+        if base.name.shard == FIRST and not base.replica.cache.purged.through:
+            writer._due_ms = core._now_ms + 10.0
+        else:
+            save(base)
+
+    setattr(writer, "_save", save_after_purge)  # noqa: B010
+    while (slow := writer._base) is None or slow.name.shard != FIRST or slow.saved:
+        await stage.write(stage.keys_in(FIRST))
+    at_ms = core.replicas[FIRST].time_ms
+    await stage.housekeep()
+    await traffic.delete_space(SPACE)
+    await until(lambda: writer._base is not slow)
+    delattr(writer, "_save")
+    await stage.ship()
+    past = plan_restore(archive, at_ms).pasts[FIRST]
+    if past.last >= core.replicas[FIRST].cache.purged.through:
+        raise Violation("losses", "a restore includes a purge from after its target time")
+    if (base := past.base) is not None and base.name.point >= created:
+        documents = [document_of(name) for _, records in sound(archive.records(base)) for name, _ in records]
+        if DocumentId(SPACE, key) not in documents:
+            raise Violation("losses", "a restore silently omits a document that was purged after its target time")
 
 
 async def old_code_deleted(stage: Stage) -> None:

@@ -130,6 +130,11 @@ class Traffic:
             payload = msgspec.json.encode(request)
             await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), channel, payload))
 
+    async def delete_space(self, space: str) -> None:
+        """Delete a space that `deploy_space` has created."""
+        payload = msgspec.json.encode({"space": space})
+        await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "delete_space", payload))
+
     async def insist(self, operation: Operation) -> Reply:
         """Retry an operation until it succeeds."""
         if operation.kind in (Kind.SEND, Kind.CREATE):

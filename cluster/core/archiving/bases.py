@@ -78,7 +78,7 @@ class Base:
     led_term: the term in which this node leads the shard.
     term, time_ms: the term and the shard's time at the base's point.
     began_ms, commands: the shard's time and the replica's command count when the base was started.
-    through: the highest log index that any checkpoint read so far includes.
+    through: the highest log index that any checkpoint read so far includes, or that may have purged one.
     saved: whether every checkpoint on disk is complete up to the point.
     files: the hashes of the large files that the shard's documents reference.
     files_after: the cursor for reading `files`; None when done.
@@ -339,7 +339,7 @@ class BaseWriter:
         base.rows += rows
         base.codes.update([head.code_hash for head in heads if head.alive])
         base.packs.update(packs)
-        base.through = max([base.through, *[LogIndex(head.applied_through) for head in heads]])
+        base.through = max([base.through, _last_purge(replica), *[LogIndex(head.applied_through) for head in heads]])
         base.complete = not records
         if records:
             base.after = records[-1][0]
@@ -446,6 +446,11 @@ def _may_shelve_into_lost_pack(replica: ShardReplica) -> bool:
     The first base waits for the offload, so that it references the pack and verifies it again.
     """
     return bool(replica.cache.shelving) and replica.archive is not None and not replica.archive.archived.base
+
+
+def _last_purge(replica: ShardReplica) -> LogIndex:
+    """Return the last purge that a replica has applied. It leaves no checkpoint that would show that a base includes it."""
+    return LogIndex(replica.cache.purged.through)
 
 
 def _last_row(replica: ShardReplica, name: bytes, head: CheckpointHead) -> LastRow | None:

@@ -65,6 +65,8 @@ RARER = (
     "gap_hidden_by_stale_range",
     "bases_not_audited",
     "gap_at_target_unreported",
+    "purge_backdated",
+    "purge_hidden_by_base",
     "reshipped_entries_cut_off",
     "dead_end_ignored",
     "unlogged_base_cut_off",
