@@ -604,7 +604,7 @@ class TextEditor(BlockingContext[asynchronous.TextEditor]):
     """A collaborative editor for one Text field, created by `Document.edit_text`. It is thread-safe.
 
     If the editor fails, for example because the document was deleted, access was revoked or an edit was refused, the next call
-    raises that error.
+    raises that error. A new epoch of the document stops the editor with PositionRewound. `draft` still holds the local text.
     """
 
     __slots__ = ()
@@ -613,6 +613,11 @@ class TextEditor(BlockingContext[asynchronous.TextEditor]):
     def text(self) -> str:
         """The local text: the document's text with all local edits applied."""
         return self._call(lambda: self._inner.text)
+
+    @property
+    def draft(self) -> str:
+        """Like `text`, but available after an error has stopped the editor. It may include edits that the document lacks."""
+        return self._call(lambda: self._inner.draft)
 
     @property
     def position(self) -> Position:

@@ -575,7 +575,7 @@ class Client:
         return self._connection.submit(Intent(0, kind, space, key, channel, _body(payload)))
 
     def issue_checked(self, document: DocumentId, channel: str, payload: Payload, pin: int = 0) -> PendingAnswer:
-        """A variant of `send_nowait` for `Document`, which has already validated its address. pin: see `Operation.pin`."""
+        """A variant of `send_nowait` for `Document`, which has already validated its address. pin: see `Intent.epoch`."""
         check_channel(channel)
         intent = Intent(0, _SEND, document.space, document.key, channel, _body(payload), epoch=pin)
         return PendingAnswer(self._connection.submit(intent), self._check)

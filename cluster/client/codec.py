@@ -48,7 +48,8 @@ def encode_frame(frame: Frame, *, runs: bool = False) -> wire.SessionRequest:
             send = message.send
             send.channel = operation.channel
             send.payload = operation.payload
-            message.epoch = operation.pin
+            if operation.pin:
+                message.epoch, send.exact_epoch = operation.pin, bool(operation.pin_is_exact)
             message.sequence = operation.sequence
             message.acked_through = operation.acked_through
         elif kind == _READ:

@@ -39,7 +39,7 @@ class TextEditor:
     """A collaborative editor for one Text field, created by `Document.edit_text`. Use it from a single event loop.
 
     If the editor fails, for example because the document was deleted, access was revoked or an edit was refused, the next call
-    raises that error.
+    raises that error. A new epoch of the document stops the editor with PositionRewound. `draft` still holds the local text.
     """
 
     def __init__(
@@ -66,6 +66,11 @@ class TextEditor:
     def text(self) -> str:
         """The local text: the document's text with all local edits applied."""
         return self._open().text
+
+    @property
+    def draft(self) -> str:
+        """Like `text`, but available after an error has stopped the editor. It may include edits that the document lacks."""
+        return "" if self._local is None else self._local.text
 
     @property
     def position(self) -> Position:

@@ -182,9 +182,10 @@ def session_operation(request: wire.Operation, kind: str, principal: str, sessio
     sequence, acked_through = request.sequence, request.acked_through
     _check_write(payload, payload_bytes_max, sequence, acked_through)
     pin = 0 if kind == "create" else _checked_pin(request.epoch)
-    return Operation(
+    operation = Operation(
         request.id, _WRITES[kind], space, key, principal, channel, payload, session, sequence, acked_through, epoch=pin
     )
+    return _pinned_exactly(operation) if kind == "send" and send.exact_epoch else operation
 
 
 def json_send_operation(request: Send, principal: str, session: bytes, payload_bytes_max: int) -> Operation:
@@ -196,7 +197,17 @@ def json_send_operation(request: Send, principal: str, session: bytes, payload_b
     check_channel(channel)
     _check_write(payload, payload_bytes_max, sequence, acked_through)
     pin = _checked_pin(request.epoch)
-    return Operation(request.id, _SEND, space, key, principal, channel, payload, session, sequence, acked_through, epoch=pin)
+    operation = Operation(
+        request.id, _SEND, space, key, principal, channel, payload, session, sequence, acked_through, epoch=pin
+    )
+    return _pinned_exactly(operation) if request.send.exact_epoch else operation
+
+
+def _pinned_exactly(operation: Operation) -> Operation:
+    if not operation.pin:
+        raise InvalidRequest("a message with `exact_epoch` requires an `epoch`")
+    operation.pin_is_exact = 1
+    return operation
 
 
 def _checked_pin(epoch: int) -> int:

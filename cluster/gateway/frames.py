@@ -75,6 +75,7 @@ class _Document(Struct, forbid_unknown_fields=True, gc=False):
 class _Message(Struct, forbid_unknown_fields=True, gc=False):
     channel: str
     payload: Raw
+    exact_epoch: bool = False
 
 
 class Send(Struct, forbid_unknown_fields=True, gc=False):

@@ -17,7 +17,7 @@ class Intent(Struct, gc=False):
     """One operation that the application requests: create, send, read or delete.
 
     ticket: the application's ID for the operation.
-    epoch, index: for a read, the minimum position. For a message, `epoch` is its `Operation.pin`.
+    epoch, index: for a read, the minimum position. For a message, `epoch` is the only epoch in which it may run, or 0.
     traceparent: the trace that it belongs to, if any (`cluster.session.trace_context`).
     """
 

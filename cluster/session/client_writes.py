@@ -316,7 +316,10 @@ def write_operation(pending: Pending, acked_through: int) -> Operation:
     """Build a write operation with its sequence number."""
     intent = pending.intent
     names = (0, intent.kind, intent.space, intent.key, "", intent.channel, intent.payload)
-    return Operation(*names, b"", pending.sequence, acked_through, epoch=intent.epoch)
+    operation = Operation(*names, b"", pending.sequence, acked_through)
+    if intent.epoch:
+        operation.pin, operation.pin_is_exact = intent.epoch, 1
+    return operation
 
 
 def out_of_time(pending: Pending) -> Failure:

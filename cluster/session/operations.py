@@ -142,6 +142,8 @@ class Operation(Struct, array_like=True, gc=False):
     # SEND, ANSWER, DELETE, ADD: an epoch of the incarnation that the write is meant for, or 0 for any incarnation
     # (`cluster.shard.apply.incarnations`). Leaders before 0.4 ignore it.
     pin = cast(int, _Alias("epoch"))
+    # SEND: 1 if the message may run only in the epoch `pin` itself.
+    pin_is_exact = cast(int, _Alias("credit"))
 
     # READ, WATCH, ARGUMENTS: the arguments of views and windows, or empty. WATCH, ARGUMENTS: their version.
     arguments = cast(bytes, _Alias("payload"))

@@ -1783,19 +1783,25 @@ class Send(_message.Message):
 
     CHANNEL_FIELD_NUMBER: _builtins.int
     PAYLOAD_FIELD_NUMBER: _builtins.int
+    EXACT_EPOCH_FIELD_NUMBER: _builtins.int
     channel: _builtins.str
     """The name of the handler."""
     payload: _builtins.bytes
     """The parameters of the handler, as a JSON object. Empty means `{}`."""
+    exact_epoch: _builtins.bool
+    """Whether the message may run only in the operation's `epoch`, which is then required. In a later epoch of the same document,
+    it fails with POSITION_REWOUND. Set it if the parameters refer to an index, as the `base` of a text edit does.
+    """
     def __init__(
         self,
         *,
         channel: _builtins.str = ...,
         payload: _builtins.bytes = ...,
+        exact_epoch: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["channel", b"channel", "payload", b"payload"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["channel", b"channel", "exact_epoch", b"exact_epoch", "payload", b"payload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

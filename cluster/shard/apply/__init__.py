@@ -7,7 +7,7 @@ kinds        the table of command kinds that leaders, apply and replay share
 run          the inputs of a command that is about to run
 drafts       builds commands from client operations on the leader
 answers      converts outcomes and session verdicts into responses
-incarnations keeps a write from reaching a different document with the same key
+incarnations keeps a write from reaching a different document with the same key, and a text edit a different history
 aborts       the effect of a command that the log aborts or isolates
 events       buffers emitted events until viewers are served
 deliveries   deduplicates messages between documents

@@ -25,7 +25,7 @@ from cluster.shard.apply.kinds import KINDS, NEED_CODE, Trait, kinds_with
 from cluster.shard.apply.run import Run
 from cluster.shard.apply.task import Task
 from cluster.shard.model.document import FREEZE_AFTER_POISON, LiveDocument, Ran
-from cluster.shard.model.entries import RULES, CommandKind, Isolation, LogCommand, pins_of
+from cluster.shard.model.entries import RULES, CommandKind, Isolation, LogCommand, Pin, pins_of
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
 
@@ -114,7 +114,7 @@ class CommandRunner:
             task.offset = offset
             command, digest = commands[offset], digests[offset]
             session, payload = command.session, command.payload
-            if offset in pins and incarnations.has_ended(live, pins[offset]) and _reject_orphan(live, offset, task):
+            if offset in pins and incarnations.is_stale(live, pins[offset]) and _reject_stale(live, pins[offset], offset, task):
                 continue
             if session:
                 # A thaw in this entry may have replaced the session table.
@@ -269,8 +269,8 @@ class CommandRunner:
         return sender
 
 
-def _reject_orphan(live: LiveDocument, offset: int, task: Task) -> bool:
-    """Reject a command whose incarnation has ended, unless it is isolated or may have run. Return whether it was rejected.
+def _reject_stale(live: LiveDocument, pin: Pin, offset: int, task: Task) -> bool:
+    """Reject a command whose pin is stale, unless it is isolated or may have run. Return whether it was rejected.
 
     A rejection consumes no sequence number. Reporting the resulting gap would make a client resend its whole queue once for
     each rejected command, so commands after a gap are rejected too.
@@ -280,7 +280,7 @@ def _reject_orphan(live: LiveDocument, offset: int, task: Task) -> bool:
     if offset in task.isolated or verdict not in (RUN, Verdict.GAP):
         return False
     if task.origins is not None:
-        failure = failure_of(_of_stranger(live, command) or incarnations.rejection(live))
+        failure = failure_of(_of_stranger(live, command) or incarnations.rejection(live, pin))
         task.replies[offset] = Reply(task.origins[offset][1], live.epoch, live.index, b"", failure)
     return True
 

@@ -49,7 +49,7 @@ class Rules(NamedTuple):
     imports: leaders may log imports.
     heals: leaders may log heals.
     purges: leaders may log purges, and the tombstone of an erased document records when it was erased.
-    pins: leaders may pin commands to an incarnation, and a document records the epoch of its creation.
+    pins: leaders may pin commands to an incarnation or an epoch, and a document records the epoch of its creation.
     """
 
     keeps_keys: bool = True
@@ -245,19 +245,22 @@ class Isolation(Struct, array_like=True, frozen=True):
     abort: Abort | None = None
 
 
+Pin = tuple[int, bool]
+"""The epoch to which a command is pinned, and whether the pin is exact (`cluster.shard.apply.incarnations`)."""
+
+
 class ExtendedEntry(Entry, array_like=True, frozen=True):
     """A log entry with the optional fields of log version 4.
 
     isolations: see `cluster.shard.isolations`. A leader logs an isolation after the isolated command, in an entry without
     commands. In the archive, the isolation is also recorded in the entry that contains the isolated command.
     floors: the floor of each space in which the entry may create or purge documents (`cluster.shard.model.floors`).
-    pins: the epoch of each pinned command, by offset (`cluster.shard.apply.incarnations`). It is not a field of `LogCommand`,
-    whose bytes replicas of different releases compare.
+    pins: by command offset. A pin is not a field of `LogCommand`, whose bytes replicas of different releases compare.
     """
 
     isolations: tuple[Isolation, ...] = ()
     floors: dict[str, Floor] = {}
-    pins: dict[int, int] = {}
+    pins: dict[int, Pin] = {}
 
 
 class _EntryTime(Struct, array_like=True, frozen=True):
@@ -367,8 +370,8 @@ def floors_of(entry: Entry) -> dict[str, Floor]:
     return entry.floors if isinstance(entry, ExtendedEntry) else NO_ENTRIES
 
 
-def pins_of(entry: Entry) -> dict[int, int]:
-    """Return the epochs of an entry's pinned commands, by offset."""
+def pins_of(entry: Entry) -> dict[int, Pin]:
+    """Return the pins of an entry's commands, by offset."""
     return entry.pins if isinstance(entry, ExtendedEntry) else NO_ENTRIES
 
 

@@ -66,6 +66,7 @@ from cluster.shard.model.entries import (
     Entry,
     ExtendedEntry,
     LogCommand,
+    Pin,
     encode_entry,
     is_document,
 )
@@ -336,7 +337,7 @@ class Batcher:
             commands.append(command)
             origins.append((NOBODY, number))
         causes = [*own_causes]
-        pins: dict[int, int] = {}
+        pins: dict[int, Pin] = {}
         like: _Checked | None = None
         enough = self.cache.loads_enough()
         full = False
@@ -394,7 +395,7 @@ class Batcher:
                         if upgrade.kind == CommandKind.UPGRADE:  # creations on first use come here too
                             size += UPGRADE_BYTES
                 if operation.pin:
-                    pins[len(commands)] = operation.pin
+                    pins[len(commands)] = (operation.pin, bool(operation.pin_is_exact))
                 commands.append(command)
                 origins.append((stream, operation.id))
                 size += len(command.payload) + 128
@@ -494,7 +495,7 @@ class Batcher:
         origins: list[Origin],
         now_ms: int,
         causes: list[Cause] = NO_ITEMS,
-        pins: dict[int, int] = NO_ENTRIES,
+        pins: dict[int, Pin] = NO_ENTRIES,
     ) -> bytes:
         limits, known = None, self._shared.metadata.settings.limits
         if known:

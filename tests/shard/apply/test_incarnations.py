@@ -21,11 +21,18 @@ from tests.shard.parts import STREAM, Parts, with_tally
 DELETE = Operation(1, Kind.DELETE, "tally", "a", "alice@acme")
 CREATE = replace(DELETE, kind=Kind.CREATE)
 GONE = "DOCUMENT_DELETED"
+REWOUND = "POSITION_REWOUND"
 
 
 def add(epoch: int, sequence: int = 0) -> Operation:
     session = session_id(1) if sequence else b""
     return Operation(1, Kind.SEND, "tally", "a", "alice@acme", "add", b'{"amount":1}', session, sequence, epoch=epoch)
+
+
+def exact(epoch: int, sequence: int = 0) -> Operation:
+    operation = add(epoch, sequence)
+    operation.pin_is_exact = 1
+    return operation
 
 
 def run(parts: Parts, *operations: Operation, version: int = 4) -> list[str]:
@@ -65,6 +72,16 @@ def test_an_incarnation_outlasts_a_heal_cold_storage_and_a_restart() -> None:
     assert run(parts, add(1), add(2), add(3)) == [GONE, "", ""]
 
 
+def test_an_exact_pin_ends_with_its_epoch_but_a_retry_keeps_its_response() -> None:
+    parts = with_tally()
+    assert run(parts, exact(1, 1)) == [""]
+    parts.apply(heal_of(parts.live("a"), 2))
+    before = parts.live("a").record()
+    assert run(parts, exact(1, 1), exact(1, 2), exact(1, 3)) == ["", REWOUND, REWOUND]
+    assert parts.live("a").record() == before
+    assert run(parts, exact(2, 2), add(1, 3), DELETE, CREATE, exact(2)) == ["", "", "", "", GONE]
+
+
 def test_an_erasure_ends_an_incarnation_unless_it_erases_only_the_history() -> None:
     parts = with_tally()
     parts.apply(parts.command(CommandKind.ERASE, "a", payload=b'{"reason":"asked","history":true}'))
@@ -75,7 +92,7 @@ def test_an_erasure_ends_an_incarnation_unless_it_erases_only_the_history() -> N
 
 def test_nothing_changes_while_older_nodes_may_apply_the_log() -> None:
     parts = with_tally()
-    assert run(parts, DELETE, CREATE, add(1), version=3) == ["", "", ""]
+    assert run(parts, DELETE, CREATE, add(1), exact(1), version=3) == ["", "", "", ""]
     assert decode_record(parts.live("a").record()).created_epoch == 0
 
 
@@ -83,3 +100,10 @@ def test_the_gateway_rejects_an_epoch_that_peers_would_not_accept() -> None:
     request = wire.Operation(id=1, document=wire.Document(space="tally", key="a"), sequence=1, epoch=2**53)
     with pytest.raises(InvalidRequest, match="`epoch`"):
         session_operation(request, "delete", "alice@acme", session_id(1), 100)
+
+
+def test_the_gateway_rejects_an_exact_pin_without_an_epoch() -> None:
+    send = wire.Send(channel="add", exact_epoch=True)
+    request = wire.Operation(id=1, document=wire.Document(space="tally", key="a"), sequence=1, send=send)
+    with pytest.raises(InvalidRequest, match="requires an `epoch`"):
+        session_operation(request, "send", "alice@acme", session_id(1), 100)

@@ -33,11 +33,10 @@ export class TextEditing {
    * channel: the message that accepts {patches: [{at, delete, insert}], base} in addition to `parameters`.
    * local: the local copy of the text, once it has loaded.
    * held: the steps that are deferred during an IME composition.
-   * sending: the number of edits in flight, including those of earlier epochs.
-   * lost: the error to report for input that a new epoch has discarded, unless an edit in flight reveals the cause.
+   * successor: the latest text of an epoch that `local` has not entered, as [epoch, text, index].
    */
   constructor(document, path, channel, parameters) {
-    Object.assign(this, { document, path, channel, parameters, epoch: 0, sending: 0 });
+    Object.assign(this, { document, path, channel, parameters });
     this.pointer = path.map((step) => `/${step.replace(/~/g, "~0").replace(/\//g, "~1")}`).join("");
     this.listeners = new Set();
     this.bound = new Set(); // the same for elements, which are told of own changes too
@@ -110,19 +109,24 @@ export class TextEditing {
     const text = this.path.reduce((value, step) => value?.[step], view);
     if (typeof text !== "string") return this.fail(new TypeError(`${this.path} is not a string`));
     this.later(() => {
-      if (this.local && epoch === this.epoch) {
-        this.show(() => this.local.changed(index, text, this.splicesOf(patch)));
-      } else {
-        const before = this.text ?? "";
-        if (this.local?.waiting.length) this.lost = new Refused(REWOUND);
-        this.local = new LocalText(text, index); // the document begins, or begins anew
-        this.epoch = epoch;
-        this.done = [];
-        this.undone = [];
-        this.tell(before, difference(before, text));
-      }
+      if (epoch === this.epoch && !this.successor) this.show(() => this.local.changed(index, text, this.splicesOf(patch)));
+      else this.successor = [epoch, text, index];
       this.push();
     });
+  }
+
+  /** Replaces the local text with that of a new epoch, unless it has unacknowledged input, which the user must be able to copy. */
+  enter(epoch, text, index) {
+    const { local } = this;
+    if (local?.inFlight && local.answeredAt === undefined) return; // its outcome is pending, or it has failed
+    if (local?.waiting.length) return this.fail(new Refused(REWOUND));
+    const before = this.text ?? "";
+    this.local = new LocalText(text, index);
+    this.epoch = epoch;
+    this.successor = undefined;
+    this.done = [];
+    this.undone = [];
+    this.tell(before, difference(before, text));
   }
 
   /** The splices of the text in a step of the document; undefined if the step does not have them. */
@@ -132,13 +136,13 @@ export class TextEditing {
   }
 
   async push() {
+    if (this.successor) this.enter(...this.successor);
     const { local } = this;
     const splices = this.held || this.error ? [] : local.take();
     if (!splices.length) return this.settle();
     const patches = splices.map(([at, remove, insert]) => ({ at, delete: remove, insert }));
-    const write = { send: { channel: this.channel, payload: { ...this.parameters, patches, base: local.base } } };
+    const write = { send: { channel: this.channel, payload: { ...this.parameters, patches, base: local.base }, exact_epoch: true } };
     let conclude;
-    this.sending++;
     try {
       const { position } = await this.document.client.submit(this.document, { write, epoch: this.epoch });
       conclude = () => local.answered(position.index ?? 0);
@@ -146,12 +150,8 @@ export class TextEditing {
       const [, earliest] = error.name === "StaleEdit" ? error.arguments : [];
       if (typeof earliest !== "number") return this.fail(error);
       conclude = () => local.refused(earliest);
-      if (local !== this.local) this.lost = error;
-    } finally {
-      this.sending--;
     }
     this.later(() => {
-      if (local !== this.local) return this.settle();
       this.show(conclude);
       this.push();
     });
@@ -164,8 +164,7 @@ export class TextEditing {
   }
 
   settle() {
-    if (!this.error && !this.sending && this.lost) return this.fail(this.lost);
-    if (!this.error && (this.sending || this.held || !this.local?.settled)) return;
+    if (!this.error && (this.held || !this.local?.settled)) return;
     for (const { resolve, reject } of this.waiting.splice(0)) this.error ? reject(this.error) : resolve();
   }
 
