@@ -31,7 +31,7 @@ from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
 from cluster.restore.survivors import ArchiveSource
 from cluster.shard import applying
-from cluster.shard.apply import heals
+from cluster.shard.apply import heals, incarnations
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.ready import ReadyBuilder
@@ -105,6 +105,11 @@ def abort_keeps_the_epoch(patch: Patch) -> None:
         return bytes(before(*arguments, unsafe=False, **options))
 
     before = patch.set(aborts, "isolating_entry", isolating_entry)
+
+
+@mutant("a command with an exact pin runs in a later epoch", _in("unarchived-recovery"), checker="meanings")
+def exact_pin_ignored(patch: Patch) -> None:
+    patch.set(incarnations, "is_stale", lambda live, pin: incarnations.has_ended(live, pin[0]))
 
 
 @mutant("a parked document forgets the commands that its record lacks", _in("runaway"), checker="losses")

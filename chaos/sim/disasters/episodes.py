@@ -529,12 +529,14 @@ _episode(archive=SMALL_BACKLOG, quiet=True)(line_episodes.split_after_gap)
 async def unarchived_recovery(stage: Stage) -> None:
     """A recovered cluster acknowledges commands, and is destroyed before the archive records the recovery."""
     await stage.write()
+    await stage.write_in_epoch(1)  # the restore must replay these
     await stage.ship()
     await stage.complete_archive()
     stage.stall_uploads(*stage.world.first_names)
     stage.destroy(N2, N3)
     await stage.recover()
     await stage.write()
+    await stage.write_in_epoch(1)
     stage.destroy_all()
 
 

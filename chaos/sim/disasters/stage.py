@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
+from chaos.checkers.violation import Violation
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
 from chaos.sim.disasters.plan import BACKLOG_COMMANDS
 from chaos.sim.disasters.strikes import LOOK_S, links_of, silence, until
@@ -71,6 +72,13 @@ class Stage:
                     await asyncio.sleep(LOOK_S)
 
         await asyncio.gather(*map(write_to, keys))
+
+    async def write_in_epoch(self, epoch: int) -> None:
+        """Send each document a command pinned to this epoch, like a text edit. Raise Violation if it runs in another."""
+        for key in KEYS:
+            reply = await self.traffic.send(key, "note", self.traffic.next_number(), epoch=epoch)
+            if reply.failure is None and reply.epoch != epoch:
+                raise Violation("meanings", f"{key} ran a command for epoch {epoch} in epoch {reply.epoch}")
 
     async def erase_history(self, key: str) -> None:
         """Erase the history of a document, but keep the document."""

@@ -82,14 +82,17 @@ class Traffic:
         self._number += 1
         return self._number
 
-    async def send(self, key: str, channel: str, number: int, *, keyed: bool = True, **more: object) -> Reply:
+    async def send(self, key: str, channel: str, number: int, *, keyed: bool = True, epoch: int = 0, **more: object) -> Reply:
         """Send a command, and report its acknowledgement to the checker.
 
         keyed: whether the command has an idempotency key.
+        epoch: the only epoch in which the command may run, or 0.
         """
         payload = msgspec.json.encode({"number": number, **more})
         idempotency_key = self._source.randbytes(16) if keyed else b""
-        reply = await self._call(Operation(0, Kind.SEND, SPACE, key, CLIENT, channel, payload, idempotency_key), once=not keyed)
+        operation = Operation(0, Kind.SEND, SPACE, key, CLIENT, channel, payload, idempotency_key)
+        operation.pin, operation.pin_is_exact = epoch, int(epoch > 0)
+        reply = await self._call(operation, once=not keyed)
         if reply.failure is None:
             self._world.journals.acknowledged(key, number, reply)
         elif reply.failure.reason == BudgetExceeded.reason:
