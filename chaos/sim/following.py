@@ -16,6 +16,7 @@ from chaos.checkers import aggregates
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.observer import Observer
+from cluster.access import NODE_AUTHORITY
 from cluster.errors import StorageDamaged, UnknownSpace
 from cluster.ids import Principal
 from cluster.session.operations import Kind, Operation, Reply
@@ -26,7 +27,8 @@ if TYPE_CHECKING:
 PAUSE_MS = 100.0
 SAVED_SHARE = 0.1
 """The probability that the client saves its copy after a response, and the probability that it restores the saved one."""
-_WHO = str(Principal("follower", "sim"))
+_WHO = str(Principal("follower", NODE_AUTHORITY))
+"""In a secure cluster, a feed requires the right to list the space. This authority has it without a grant."""
 
 
 class Following(Observer):

@@ -17,6 +17,7 @@ from chaos.checkers.violation import Violation
 from chaos.sim.bounds import bounded
 from chaos.sim.counted_work import _Club, count_work
 from chaos.sim.faults import ClockJump, ReadsFail
+from chaos.sim.following import Following
 from chaos.sim.guard import sealed
 from chaos.sim.lone_node import LoneNode
 from chaos.sim.node import SimulatedNode
@@ -26,6 +27,7 @@ from chaos.sim.scenario import Scenario, draw
 from chaos.sim.store import ArchivePlan
 from chaos.sim.workload import Work
 from chaos.sim.world import World
+from cluster.access import Access
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.snapshot.history import HistoryPuller
 from cluster.documents.deploy.bundle import code_hash
@@ -208,3 +210,11 @@ def test_a_survivor_that_gave_up_log_is_lost_only_when_it_has_a_base_behind_the_
         _converge(world)
         restore_archive(world)
         assert world.marks["archive_lines_begun"] == world.marks["archives_restored"] == 1
+
+
+def test_the_feed_consumer_is_admitted_by_a_secure_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    create = Work(0.0, 0, Kind.CREATE, "score", "s0", "", b'{"name":"s0"}')
+    with cluster(create, Work(100.0, 0, Kind.SEND, "score", "s0", "put", b'{"number":1}')) as world:
+        monkeypatch.setattr(Access, "secure", True)
+        Following(world).begin()
+        assert world.run_until(world.now_ms + 3_000.0, lambda: world.marks["feeds_told"] > 0)
