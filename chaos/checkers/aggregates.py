@@ -70,6 +70,8 @@ class Aggregates(WorkloadChecker):
             return
         if count.deployments != replica.metadata.space(SPACE).deployments:
             return  # the space has newer code, so the next query triggers a recount
+        if count.doubted_until_ms is not None:
+            return  # the leader must not serve these totals, which `answered` verifies
         compared = (count, replica.applied, len(count.changed))
         if self._compared.get(replica.id) == compared:
             return
@@ -120,7 +122,10 @@ class Aggregates(WorkloadChecker):
         if call.kind is not Kind.QUERY or call.payload or not call.ok:
             return
         assert call.reply is not None
-        value = msgspec.json.decode(call.reply.payload, type=Counted).value
+        counted = msgspec.json.decode(call.reply.payload, type=Counted)
+        if counted.left_out:
+            raise Violation("aggregates", f"{call.client} gets a result that omits {counted.left_out} documents")
+        value = counted.value
         numbers: dict[str, int] = value["numbers"]
         self.world.marks["aggregates_told"] += 1
         if self._divided[call.number] < self.world.marks["shards_divided"]:

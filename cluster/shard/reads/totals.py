@@ -13,6 +13,9 @@ A new aggregate arrives with new code, which documents receive when they are use
 each housekeeping round. Until then, an aggregate omits a document if it would reveal more than that document's own code
 declares, because the new code may mask a value that the old code exports.
 
+A new leader may not have loaded a document's code yet, or may not know of its deployment. Queries are then retried, because a
+feed would report the document as removed, and no later change would bring it back.
+
 Invariant: each counted document contributes its entry in `changed` if it has one, otherwise `shown` of the in-memory document,
 otherwise `shown` of its checkpoint.
 """
@@ -71,6 +74,10 @@ SOON: Final = 1
 """The `Operation.last_change` of a query that need not reflect changes that are still unprocessed."""
 STANDING_MAX: Final = 16_384
 """The maximum number of live queries per shard. Each takes about a kilobyte."""
+CODE_WAIT_MS: Final = 10_000.0
+"""How long a leader waits for the bundle or the deployment of a document's code before it omits the document. Neither may ever
+arrive: a recovery can lose both, and timelines forget old deployments.
+"""
 
 
 class Part(Struct, frozen=True, omit_defaults=True):
@@ -114,6 +121,8 @@ class _Count:
     withheld: for each document that does not run the latest code, the aggregates that omit the document. These aggregates would
     reveal more of the document than its own code declares.
     declared: the aggregates that each code version declares, for the versions seen so far.
+    unloaded: the code versions that could not be loaded, so all their documents are withheld.
+    doubted_until_ms: if documents may be withheld only because this node is behind, when it stops waiting. Otherwise None.
     """
 
     __slots__ = (
@@ -121,6 +130,7 @@ class _Count:
         "changed",
         "declared",
         "deployments",
+        "doubted_until_ms",
         "followed",
         "more",
         "outdated",
@@ -128,6 +138,7 @@ class _Count:
         "standing",
         "totals",
         "unasked",
+        "unloaded",
         "wanted",
         "withheld",
     )
@@ -146,6 +157,8 @@ class _Count:
         self.rests_until_ms = 0.0
         self.withheld: dict[str, tuple[str, ...]] = {}
         self.declared: dict[bytes, Mapping[str, Aggregated]] = {}
+        self.unloaded: list[bytes] = []
+        self.doubted_until_ms: float | None = None
 
     def lacks(self, index: int) -> bool:
         """Return whether any change up to this log index is still unprocessed."""
@@ -182,7 +195,19 @@ class Totals:
     due: live queries that must be evaluated again. The replica collects them after each call.
     """
 
-    __slots__ = ("_awaited", "_cache", "_changes", "_clock", "_counts", "_metadata", "_programs", "_records", "_watched", "due")
+    __slots__ = (
+        "_awaited",
+        "_cache",
+        "_changes",
+        "_clock",
+        "_counts",
+        "_doubted",
+        "_metadata",
+        "_programs",
+        "_records",
+        "_watched",
+        "due",
+    )
 
     def __init__(
         self,
@@ -200,6 +225,8 @@ class Totals:
         self._clock = clock
         self._watched = watched
         self._counts: dict[str, _Count] = {}
+        self._doubted: dict[bytes, float] = {}
+        """When the wait for each code version ends. A rescan does not restart it."""
         self._changes = 0
         """The log entry of the last change of a counted document."""
         self._awaited = False
@@ -238,12 +265,33 @@ class Totals:
             count.wanted = max(count.wanted, operation.last_change)
             self._awaited = True
             return None
+        self._check_code_known(space, count)
         total = count.totals[name]
         if follows:
             part = self._next_changes(space, count, count.followed[name], cursor_of(operation.page))
         else:
             part = total.page(index, operation.page, operation.principal) if index else total.partial()
         return msgspec.json.encode(Part(count.complete, Raw(part), total.left_out if index else 0))
+
+    def _check_code_known(self, space: Space, count: _Count) -> None:
+        """Raise Unavailable or CodeMissing if the totals may omit documents only because this node is behind."""
+        if count.doubted_until_ms is None:
+            return
+        if any(map(self._has_arrived, count.unloaded)):
+            self._begin(space)
+        elif self._clock() >= count.doubted_until_ms:
+            return
+        raise Unavailable("the code of some documents has not reached their shard's leader yet", retry_after_ms=50)
+
+    def _has_arrived(self, code_hash: bytes) -> bool:
+        """Return whether this node has a bundle. Raises CodeMissing while it is being compiled, which always ends."""
+        try:
+            self._programs.get(code_hash)
+        except CodeMissing:
+            if code_hash in self._programs.missing:
+                return False
+            raise
+        return True
 
     def keep(self, stream: StreamKey, operation: Operation, part: bytes) -> bool:
         """Register a live query if its sender already has this result, and return whether it was registered.
@@ -436,8 +484,18 @@ class Totals:
                 count.declared[code_hash] = self._programs.get(code_hash).aggregates
             except CodeMissing:  # the code is being fetched, so rescan later
                 count.declared[code_hash], count.more = {}, True
+                count.unloaded.append(code_hash)
+                self._doubt(count, code_hash)
         own, newest = count.declared[code_hash], count.declared[space.code_hash]
-        return tuple([name for name, each in newest.items() if name not in own or each.tells_more(own[name], shown)])
+        withheld = tuple([name for name, each in newest.items() if name not in own or each.tells_more(own[name], shown)])
+        if withheld and all(each.code_hash != code_hash for each in reversed(space.walked)):
+            self._doubt(count, code_hash)  # learning of the deployment triggers a rescan
+        return withheld
+
+    def _doubt(self, count: _Count, code_hash: bytes) -> None:
+        """Suspend the queries on a space while this node waits for a bundle or its deployment."""
+        until_ms = self._doubted.setdefault(code_hash, self._clock() + CODE_WAIT_MS)
+        count.doubted_until_ms = max(until_ms, count.doubted_until_ms or until_ms)
 
     # -- background work ---------------------------------------------------------------------------------------------
 
