@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from cluster.documents.execution.blobs import files_of
 from cluster.documents.runtime import ERASE_CHANNEL, HEAL_CHANNEL
 from cluster.documents.state.blob import uploads_in
 from cluster.ids import DocumentId, LogIndex
 from cluster.raft.messages import Run
+from cluster.shard.apply import forks, imports
 from cluster.shard.apply.erasures import order_of
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
 
@@ -59,9 +61,13 @@ def erasures_in(run: Run) -> Iterator[Erasure]:
 
 
 def files_in(run: Run) -> Iterator[str]:
-    """Yield the hashes of the files that `run` uploads, even if the document refused them. Raises StorageDamaged."""
+    """Yield the hashes of the files that `run` uploads or copies, even if the document refused them. Raises StorageDamaged."""
     for payload in run.payloads:
         if payload and payload[0] != SPLIT_MARK:
             for command in decode_entry(payload).commands:
                 if command.kind in (CommandKind.SEND, CommandKind.CREATE):
                     yield from [hash for hash, _, _ in uploads_in(command.payload)]
+                elif command.kind == CommandKind.IMPORT:
+                    yield from files_of(imports.order_of(command.payload).state)
+                elif command.kind == CommandKind.FORK:
+                    yield from files_of(forks.order_of(command.payload).state)

@@ -18,12 +18,15 @@ from cluster.placement.recovery_plan import Origin, RecoveryPlan
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
+from cluster.shard.apply.forks import ForkOrder
+from cluster.shard.apply.imports import ImportOrder
 from cluster.shard.model.document import STUB_FORMAT, decode_head
 from cluster.storage.bundles import bundle_hash
 from cluster.storage.engine import Batch, Family
 from tests.core.archiving import films
 from tests.core.archiving.store import Store, add, ask, shard_of, started
 from tests.core.archiving.test_shelving import COLD, is_shelved
+from tests.core.files import album
 from tests.core.recoveries import command, recover
 from tests.restore.restored import record, restored
 from tests.restore.test_restore import forget_deployments
@@ -221,3 +224,26 @@ def test_a_plan_that_only_lists_large_files_notices_a_missing_one_but_reads_none
     assert (catalog.problems, catalog.files_unarchived) == ({}, 0)
     del store.objects[name]
     assert set(plan_restore(Archive(store, films.CLUSTER.hex()), read_files=False).catalog.problems) == {FILES}
+
+
+@pytest.mark.parametrize("kind", [Kind.IMPORT, Kind.FORK], ids=["import", "fork"])
+def test_a_plan_reports_a_missing_file_of_a_copied_state(kind: Kind) -> None:
+    origin, client = album.opened()
+    hash, data = films.hung(client)
+    original = record(origin, "wall", "album")
+    world, store, client = films.archived(base_every_ms=DAY_MS)
+    world.tell_system("require", {"protocol": 4})
+    store.run(1_000)
+    uploads, code = {hash: album.uploaded(client, "wall", data)["upload"]}, original.code_hash.hex()
+    client.result(Kind.DELETE, "wall", space="album")
+    order = {
+        Kind.IMPORT: ImportOrder(original.index, code, original.state, uploads=uploads),
+        Kind.FORK: ForkOrder("album/wall", (1, original.index), "", code, original.state),
+    }[kind]
+    client.result(kind, "wall", "", order, space="album")
+    store.run(1_500)
+    assert plan_restore(Archive(store, films.CLUSTER.hex())).catalog.files_unarchived == 0
+    (name,) = films.names(store)
+    del store.objects[name]
+    plan = plan_restore(Archive(store, films.CLUSTER.hex()))
+    assert (plan.catalog.files_unarchived, plan.files) == (1, True)
