@@ -32,6 +32,9 @@ NODE_METADATA: Final = "moot-node"
 """The metadata key that routes a call to a node that the caller cannot reach directly. Releases up to 0.1.0 ignore it."""
 PIECE: Final = 1_000
 """How many rows of a response are converted per event-loop iteration."""
+REQUEST_BYTES_MAX: Final = dict.fromkeys(("AppendArchived", "InstallArchived"), 32 * 1024 * 1024)
+"""The methods with a higher size limit. A recovery must be able to send any log entry or checkpoint, and those of the largest
+documents exceed the usual limit."""
 
 
 def methods(backend: Backend, identity: Identity, access: Callable[[], Access]) -> dict[str, Method]:
@@ -73,7 +76,7 @@ def _method(method: MethodDescriptor, backend: Backend, identity: Identity, acce
             response = await answer(caller.principal, request, node)
         call.answer(serialize(response))
 
-    return single(method.name, respond)
+    return single(method.name, respond)._replace(message_bytes_max=REQUEST_BYTES_MAX.get(method.name, 0))
 
 
 def _named_node(call: Call) -> str:

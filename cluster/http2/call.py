@@ -50,11 +50,13 @@ class Single(NamedTuple):
 
     respond: the handler. It receives the message and calls `Call.answer` once, or `Call.write` for each streamed response.
     encode: serializes the messages passed to `Call.write`.
+    message_bytes_max: a size limit above the server's, for authenticated callers.
     """
 
     respond: Callable[[bytes, Call], Coroutine[Any, Any, None]]
     encode: Callable[[Any], bytes] = bytes
     direct: Direct | None = None
+    message_bytes_max: int = 0
 
 
 class Conversation(NamedTuple):
@@ -227,7 +229,7 @@ class Call:
                 return
         try:
             if self._reader is None:
-                self._reader = MessageReader(self._protocol.server.message_bytes_max, self._route.window_bits)
+                self._reader = MessageReader(self._message_bytes_max(), self._route.window_bits)
             messages = self._reader.feed(data) if data else []
             if ended and self._reader.size:
                 raise CallFailed(StatusCode.INTERNAL, "the last message is truncated")
@@ -270,6 +272,10 @@ class Call:
             self._fail(CallFailed(StatusCode.INVALID_ARGUMENT, "timed out waiting for the rest of a message", "message_time"))
 
     # -- internal ----------------------------------------------------------------------------------------------------
+
+    def _message_bytes_max(self) -> int:
+        method, usual = self._route.method, self._protocol.server.message_bytes_max
+        return max(usual, method.message_bytes_max) if isinstance(method, Single) and self._route.has_account else usual
 
     def _await_rest(self, reader: MessageReader, *, begins: bool) -> None:
         """Track an incomplete message. Raises CallFailed if buffering it would exceed a limit.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 from typing import Any
 
 import grpc
@@ -13,6 +14,7 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from cluster.errors import Unavailable, UnknownSpace
 from cluster.gateway import Gateway
 from cluster.gateway.admin import PIECE, _from_large_dict, from_dict, to_dict
+from cluster.shard.apply import imports
 from cluster.shard.system.program import BUNDLE_BYTES_MAX
 from cluster.v1 import admin_pb2
 from cluster.v1 import documents_pb2 as wire
@@ -35,6 +37,16 @@ async def test_every_method_of_the_proto_file_reaches_the_backend_by_its_name(me
         ((name, fields),) = caller.backend.admin_calls
     assert name == method
     assert set(fields) == set(descriptor.input_type.fields_by_name)
+
+
+async def test_only_a_recovery_may_send_the_log_entry_of_the_largest_import() -> None:
+    entry = base64.b64encode(bytes(imports.STATE_BYTES_MAX))
+    async with serving() as caller:
+        request = admin_pb2.AppendArchivedRequest(payloads=[entry])
+        await caller.unary("AppendArchived", request, admin_pb2.AppendArchivedResponse, service=ADMIN)
+        error = await caller.refusal("InstallCode", admin_pb2.InstallCodeRequest(part=entry), service=ADMIN)
+        assert [len(fields["payloads"][0]) for _, fields in caller.backend.admin_calls] == [len(entry)]
+    assert info_of(error).reason == "TOO_LARGE"
 
 
 async def test_a_caller_can_name_the_node_that_is_to_answer() -> None:
