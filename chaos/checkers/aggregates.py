@@ -43,6 +43,8 @@ class Aggregates(WorkloadChecker):
         super().__init__(world)
         self._counted = any(work.space == SPACE for work in world.scenario.work)
         self.names: dict[Name, None] = {}
+        self.may_omit = False
+        """Whether results may omit documents, because a wider aggregate was deployed."""
         self._floors: dict[int, dict[str, int]] = {}
         """For each query: the documents that the result must include, with a lower bound for each value."""
         self._divided: dict[int, int] = {}
@@ -66,7 +68,7 @@ class Aggregates(WorkloadChecker):
     def _check(self, replica: ShardReplica) -> None:
         assert replica.cache.totals is not None
         count = replica.cache.totals._counts.get(SPACE)
-        if count is None or count.after is not None:
+        if count is None or count.after is not None or (self.may_omit and count.withheld):
             return
         if count.deployments != replica.metadata.space(SPACE).deployments:
             return  # the space has newer code, so the next query triggers a recount

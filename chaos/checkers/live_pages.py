@@ -114,6 +114,8 @@ class LivePages(WorkloadChecker):
                 continue
             if key in numbers:
                 wrong = numbers[key] < least
+            elif self.world.aggregates.may_omit:
+                wrong = False
             elif last is None:
                 wrong = True
             elif page.asked["reverse"]:

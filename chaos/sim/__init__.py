@@ -49,6 +49,7 @@ Clients and operators:
     crowds.py               thousands of viewers of one document
     greed.py                expensive messages from many users, or from one greedy user
     following.py            a client that consumes the feed of a space
+    widening.py             deploys a wider aggregate and rolls it back
     watchers.py             clients that watch aggregates and index pages
     remains.py              WebAssembly documents
     random_documents.py     document classes generated from the seed

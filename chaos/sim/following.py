@@ -91,10 +91,15 @@ class Following(Observer):
 
     def _told(self, key: str, number: int) -> None:
         """Apply one change from the feed. number: 0 if the document does not contribute to the aggregate."""
-        if number < self._newest.get(key, 0) and not self._deleted(key):
+        omitted = not number and self.world.aggregates.may_omit
+        if number < self._newest.get(key, 0) and not omitted and not self._deleted(key):
             raise Violation("feeds", f"a follower is told that {key} has {number}, after {self._newest[key]}")
         self.world.marks["feeds_told"] += 1
         self._newest[key] = self._copy[key] = number
+
+    def holds(self) -> list[str]:
+        """The documents that have a value in the client's copy."""
+        return [key for key, number in self._copy.items() if number]
 
     def _deleted(self, key: str) -> bool:
         """Whether any client has tried to delete a document."""

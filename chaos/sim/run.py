@@ -68,6 +68,7 @@ from chaos.sim.restoring import restore_archive
 from chaos.sim.scenario import Scenario
 from chaos.sim.steering import steer_pages
 from chaos.sim.webhooks import Webhooks, has_webhooks
+from chaos.sim.widening import widen_and_roll_back
 from chaos.sim.workload import Work
 from chaos.sim.world import SPACES, World
 from cluster.core.clients.inflight import STANDING_TIMEOUT_MS
@@ -283,6 +284,9 @@ def _run_phases(world: World) -> float:
         for node in world.running():
             node.kill(1.0)
             node.restart()
+        _converge(world)
+    if world.following.needed and scenario.archive is None:
+        widen_and_roll_back(world)
         _converge(world)
     world.authored.settled()
     for observer in world.observers[Observer.finished]:

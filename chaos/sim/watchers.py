@@ -118,7 +118,7 @@ class Watchers(Observer):
 
     def __init__(self, world: World, bundle: bytes) -> None:
         super().__init__(world)
-        self._bundle = bundle
+        self.bundle = bundle
         self._source = world.streams.named("watchers")
         counted = any(work.space == aggregates.SPACE for work in world.scenario.work) and world.scenario.authored is None
         self.all = [Watcher(world, FIRST_NUMBER + number) for number in range(WATCHERS if counted else 0)]
@@ -136,7 +136,7 @@ class Watchers(Observer):
             self.world.after(self._source.uniform(500.0, SAFETY_MS), "call", self._deploy)
 
     def _deploy(self) -> None:
-        payload = {"space": aggregates.SPACE, "bundle": base64.b64encode(newer(self._bundle)).decode()}
+        payload = {"space": aggregates.SPACE, "bundle": base64.b64encode(newer(self.bundle)).decode()}
         self.world.operate("deploy", Kind.SEND, msgspec.json.encode(payload), self._deployed)
 
     def _deployed(self, reply: Reply) -> None:

@@ -152,7 +152,7 @@ def test_an_aggregate_that_tells_more_leaves_out_what_older_code_exported(define
     gift.deploy(define(masked(after)).Gift)
     found = gift.aggregate("Gifts", by="bob@acme")
     assert (found.complete, found.documents, found.left_out) == (False, 0, 1)
-    assert gift.feed("Gifts", by="bob@acme") == []
+    assert [change.value for change in gift.feed("Gifts", by="bob@acme")] == [None]
     gift.advance(timedelta(seconds=5))
     found = gift.aggregate("Gifts", by="bob@acme")
     assert (found.complete, found.documents, found.left_out, found.value["total"]) == (True, 1, 0, 5)

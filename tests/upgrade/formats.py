@@ -217,6 +217,7 @@ shard, and older releases are refused from then on. The same holds after a recov
 _RENAMED_SINCE_3: Mapping[str, str] = {
     "CheckpointHead": "RecordHead",
     "ClusterMetadata": "Decisions",
+    "Cursor.basis": "recoveries",
     "DedupEntry": "Heard",
     "DocumentCheckpoint": "Record",
     "Introduced.metadata": "decisions",

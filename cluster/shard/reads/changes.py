@@ -6,29 +6,39 @@ A slow consumer therefore costs nothing, and any consumer can resume on the next
 Invariant: a document is placed at the log entry of its last change, or at an earlier entry for which no cursor has been issued
 yet. A leader that rebuilds the index places it at the last entry that changed the document in any way, which is no earlier. A
 document may therefore be delivered twice, but is never skipped.
+
+A document contributes either the value that its own code declares, which only a log entry changes, or nothing because it is
+*masked*: the latest code withholds or cannot read that value. A deployment or an arriving bundle changes which documents are
+masked without a log entry. A cursor therefore records the masking under which it was issued, and rewinds if that has changed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from hashlib import blake2b
 from heapq import merge
+from typing import Final
 
 from msgspec import Raw, Struct
 from sortedcontainers import SortedList  # type: ignore[import-untyped]
 
 from cluster.documents.runtime import Aggregated
-from cluster.errors import InvalidRequest
+from cluster.errors import HistoryTrimmed, InvalidRequest
+from cluster.raft.lineage import LINE_MAX
 from cluster.shard.model.decoders import of_json
 
 Place = tuple[int, str, bool]
-"""The log index of a document's last change, its key, and whether it contributes to the aggregate."""
+"""The log index of a document's last change, its key, and whether it contributes to the aggregate or is masked."""
+_LINES: Final = 1 << LINE_MAX.bit_length()
+_MASKINGS: Final = (1 << 63) // _LINES
 
 
 class Cursor(Struct, frozen=True, array_like=True):
     """A feed consumer's position in the changes of one shard. After a split, it is valid for both the parent and the child.
 
-    recoveries: the shard's lineage when the cursor was issued (`cluster.raft.lineage`). It is needed because, after a later
-    recovery, new entries reuse the indexes of lost ones.
+    basis: what the position is valid for. The low bits are the shard's timeline (`cluster.raft.lineage`), because new entries
+    reuse the indexes of lost ones after a recovery. The high bits identify the masking, or are 0 if there is none. They share
+    a field because nodes of release 0.3 would drop a new one, whereas they relay this one and rewind if it differs.
     index, key: the log entry and document last delivered. An empty key means that nothing of that entry was delivered.
     since: a log index. A document that no longer contributes to the aggregate is omitted if its last change is not after this
     index.
@@ -36,10 +46,25 @@ class Cursor(Struct, frozen=True, array_like=True):
     All fields are zero or empty at the start of the feed.
     """
 
-    recoveries: int = 0
+    basis: int = 0
     index: int = 0
     key: str = ""
     since: int = 0
+
+    def resumed(self, basis: int, last: int, purged: int) -> Cursor:
+        """Return the position from which to continue on the leader's basis. Raises HistoryTrimmed.
+
+        last: the last entry that can be delivered.
+        purged: the last entry that changed a purged document.
+        """
+        if not self.index:
+            return Cursor(basis, since=last)
+        if self.basis % _LINES != basis % _LINES:
+            return Cursor(basis)
+        seen = max(self.index - 1, self.since)
+        if seen < purged:
+            raise HistoryTrimmed("the feed has missed an erased document whose key is no longer stored; start it over")
+        return self if self.basis == basis else Cursor(basis, since=seen)
 
 
 cursor_of = of_json(Cursor, InvalidRequest, "invalid cursor")
@@ -65,17 +90,30 @@ class Changes:
 
     unasked: the number of housekeeping rounds since the last query.
     passed: a log entry that cursors move past even if it changed no contribution.
+    masked: whether this index has ever held a masked document. It stays set, so that the last upgrade rewinds no cursor.
     """
 
-    __slots__ = ("_others", "_places", "_taking", "aggregate", "passed", "unasked")
+    __slots__ = ("_others", "_places", "_taking", "aggregate", "masked", "passed", "unasked")
 
     def __init__(self, aggregate: Aggregated) -> None:
         self.aggregate = aggregate
         self.unasked = 0
         self.passed = 0
+        self.masked = False
         self._places: dict[str, Place] = {}
         self._taking = SortedList()
         self._others = SortedList()
+
+    def basis(self, line: int, code_hash: bytes, unloaded: Iterable[bytes]) -> int:
+        """Return the `Cursor.basis` for a timeline, the latest code, and the code versions that the leader lacks."""
+        if not self.masked:
+            return line
+        digest = blake2b(b"".join([code_hash, *sorted(unloaded)]), digest_size=8).digest()
+        return line + _LINES * (int.from_bytes(digest) % _MASKINGS or 1)
+
+    def takes_part(self, key: str) -> bool:
+        """Return whether a document was last placed as contributing or masked."""
+        return key in self._places and self._places[key][2]
 
     def place(self, key: str, index: int, *, takes_part: bool) -> None:
         """Record that log entry `index` changed a document."""

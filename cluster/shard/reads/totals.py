@@ -13,8 +13,8 @@ A new aggregate arrives with new code, which documents receive when they are use
 each housekeeping round. Until then, an aggregate omits a document if it would reveal more than that document's own code
 declares, because the new code may mask a value that the old code exports.
 
-A new leader may not have loaded a document's code yet, or may not know of its deployment. Queries are then retried, because a
-feed would report the document as removed, and no later change would bring it back.
+A new leader may not have loaded a document's code yet, or may not know of its deployment. Queries are then retried, so that
+results do not omit the document and feeds do not report it as removed.
 
 Invariant: each counted document contributes its entry in `changed` if it has one, otherwise `shown` of the in-memory document,
 otherwise `shown` of its checkpoint.
@@ -33,7 +33,7 @@ from msgspec import Raw, Struct
 
 from cluster.documents.runtime import Aggregated, Total
 from cluster.documents.views.indexes import EVERYWHERE
-from cluster.errors import CodeMissing, HistoryTrimmed, InvalidRequest, Overloaded, Unavailable
+from cluster.errors import CodeMissing, InvalidRequest, Overloaded, Unavailable
 from cluster.ids import DocumentId
 from cluster.session.operations import Operation
 from cluster.shard.apply.upgrades import next_code
@@ -164,6 +164,15 @@ class _Count:
         """Return whether any change up to this log index is still unprocessed."""
         return self.after is not None or (bool(self.changed) and next(iter(self.changed.values()))[0] <= index)
 
+    def masks(self, name: str, key: str, stands: LiveDocument | DocumentCheckpoint | None, shown: bytes | None) -> bool:
+        """Return whether a followed aggregate withholds a counted document, or cannot read the value that it exports."""
+        if stands is None or not shown:
+            return False
+        if name in self.withheld.get(key, ()):
+            return True
+        own, newest = self.declared[stands.code_hash][name], self.followed[name].aggregate
+        return own is not newest and newest.given(shown) is None and own.given(shown) is not None
+
     @property
     def busy(self) -> bool:
         return self.lacks(self.wanted) or len(self.changed) > CHANGED_MAX
@@ -268,7 +277,7 @@ class Totals:
         self._check_code_known(space, count)
         total = count.totals[name]
         if follows:
-            part = self._next_changes(space, count, count.followed[name], cursor_of(operation.page))
+            part = self._next_changes(space, count, name, cursor_of(operation.page))
         else:
             part = total.page(index, operation.page, operation.principal) if index else total.partial()
         return msgspec.json.encode(Part(count.complete, Raw(part), total.left_out if index else 0))
@@ -359,17 +368,14 @@ class Totals:
 
     # -- feeds -------------------------------------------------------------------------------------------------------
 
-    def _next_changes(self, space: Space, count: _Count, changes: Changes, cursor: Cursor) -> bytes:
+    def _next_changes(self, space: Space, count: _Count, name: str, cursor: Cursor) -> bytes:
         """Return a page of the changes after a cursor, as `NextChanges` in JSON. Raises HistoryTrimmed or StorageDamaged."""
+        changes = count.followed[name]
         changes.unasked = 0
-        recoveries, purged = self._cache.lineage.line, self._cache.floor(space.name).changed
+        basis = changes.basis(self._cache.lineage.line, space.code_hash, count.unloaded)
+        purged = self._cache.floor(space.name).changed
         last = next(iter(count.changed.values()))[0] - 1 if count.changed else max(changes.newest, purged)
-        if not cursor.index:
-            cursor = Cursor(recoveries, since=last)
-        elif cursor.recoveries != recoveries:
-            cursor = Cursor(recoveries)
-        elif max(cursor.index - 1, cursor.since) < purged:
-            raise HistoryTrimmed("the feed has missed an erased document whose key is no longer stored; start it over")
+        cursor = cursor.resumed(basis, last, purged)
         found: list[Raw] = []
         size, more = 0, False
         for index, key, takes_part in changes.between(cursor, last):
@@ -377,16 +383,16 @@ class Totals:
                 more = True
                 break
             value = None
-            if takes_part:
+            if takes_part and name not in count.withheld.get(key, ()):
                 stands = self._stands(space, key)
                 assert stands is not None, "a deleted document keeps its checkpoint"
                 value = changes.aggregate.given(count.changed[key][1] if key in count.changed else stands.shown)
                 size += len(stands.state) if isinstance(stands, DocumentCheckpoint) else 0
             found.append(Raw(msgspec.json.encode({"document": key, "value": Raw(value or b"null")})))
             size += len(found[-1])
-            cursor = Cursor(recoveries, index, key, cursor.since)
+            cursor = Cursor(basis, index, key, cursor.since)
         if not more and cursor.index <= last:
-            cursor = Cursor(recoveries, last + 1, "", cursor.since)  # omitting the key keeps tokens small
+            cursor = Cursor(basis, last + 1, "", cursor.since)  # omitting the key keeps tokens small
         return msgspec.json.encode(NextChanges(self._cache.interval[1], cursor, more, found))
 
     # -- documents that change ---------------------------------------------------------------------------------------
@@ -424,10 +430,16 @@ class Totals:
             withheld = count.withheld.get(key, ())
             # Feed consumers hold the value as older code interpreted it, so after an upgrade it may differ undetectably.
             upgraded = was_outdated and key not in count.outdated
-            for name, changes in count.followed.items() if upgraded or (shown, withheld) != (before, was_withheld) else ():
+            older = stands is not None and stands.code_hash != space.code_hash
+            may_differ = upgraded or older or (shown, withheld) != (before, was_withheld)
+            for name, changes in count.followed.items() if may_differ else ():
                 given = changes.aggregate.given(_unless(withheld, name, shown))
-                if upgraded or given != changes.aggregate.given(_unless(was_withheld, name, before)):
-                    changes.place(key, index, takes_part=given is not None)
+                was_given = changes.aggregate.given(_unless(was_withheld, name, before))
+                masked = given is None and count.masks(name, key, stands, shown)
+                changes.masked |= masked
+                takes_part = given is not None or masked
+                if upgraded or (given, takes_part) != (was_given, changes.takes_part(key)):
+                    changes.place(key, index, takes_part=takes_part)
             if stands is not None and stands.erased_ms:  # cursors must pass the erasure, or its purge would invalidate them
                 for changes in count.followed.values():
                     changes.place(key, stands.applied_through, takes_part=False)
@@ -528,7 +540,9 @@ class Totals:
                     for name, changes in count.followed.items():
                         index = max(stands.applied_through, self._cache.lineage.fork)
                         given = changes.aggregate.given(_unless(count.withheld.get(key, ()), name, shown))
-                        changes.place(key, index, takes_part=given is not None)
+                        masked = given is None and count.masks(name, key, stands, shown)
+                        changes.masked |= masked
+                        changes.place(key, index, takes_part=given is not None or masked)
                 count.after = found[-1][0] if found else None
             if self._counts[space.name].busy:
                 self._counts[space.name] = self._counts.pop(space.name)  # round-robin between spaces

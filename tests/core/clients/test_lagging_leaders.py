@@ -85,3 +85,7 @@ def test_code_that_never_arrives_does_not_block_other_documents(lag: Lag, monkey
     world.run(CODE_WAIT_MS + 500)
     found = client.result(Kind.QUERY, "", "Scores", b"", **SCORE)
     assert (found["documents"], found["left_out"]) == (len(KEYS) - 1, 1)
+    follower = Follower(client)
+    assert "k0" not in follower.catch_up()
+    monkeypatch.undo()
+    assert follower.catch_up() == NUMBERS, "the code arrived after all"
