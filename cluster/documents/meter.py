@@ -101,6 +101,7 @@ class Meter:
     steps_left, calls_left: the remaining budgets for steps and for call depth. A negative value means that the budget is
     exhausted.
     semantics: the bundle format of the running code (see `SEMANTICS`).
+    zoned: whether the running code has time zone rules, which makes times slower to compare.
     limit: the name of the limit that was reached, or empty.
     refusal: in bundle format 1, the first refusal raised. It takes effect even if the handler catches it.
     fault: the first nondeterministic error (`Fault`) seen. The replica stops applying its log even if the handler catches the
@@ -127,6 +128,7 @@ class Meter:
     steps_allowed: int = _UNMETERED
     semantics: int = SEMANTICS
     _outer_semantics: int = SEMANTICS
+    zoned: bool = False
     limit: str = ""
     steps_used: int = 0
     _outer_decimals: decimal.Context = field(default_factory=decimal.getcontext)
@@ -161,7 +163,7 @@ class Meter:
         """The steps that the running command or read has used so far."""
         return self.steps_used if self.limit else self.steps_allowed - self.steps_left
 
-    def begin(self, steps: int, depth: int, semantics: int = SEMANTICS) -> None:
+    def begin(self, steps: int, depth: int, semantics: int = SEMANTICS, zoned: bool = False) -> None:
         """Start metering one command or read, and activate the fixed decimal context."""
         if not self.decimals_fixed:
             self._outer_decimals = decimal.getcontext()
@@ -171,6 +173,7 @@ class Meter:
         self.run += 1
         self._outer_semantics = self.semantics
         self.semantics = semantics
+        self.zoned = zoned
         self.limit = ""
         self.refusal = None
         self.fault = None

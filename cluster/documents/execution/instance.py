@@ -615,7 +615,8 @@ class DocumentInstance:
         if invocation.sender.authority == GUEST_AUTHORITY and self._excludes_sender(invocation, trigger):
             return Outcome(Code.DENIED, _DENIED)
         settings, journal, meter = self._settings_of(invocation), self._journal, METER
-        meter.begin(settings.steps_max, settings.call_depth_max, self._program.declaration.semantics)
+        declaration = self._program.declaration
+        meter.begin(settings.steps_max, settings.call_depth_max, declaration.semantics, bool(declaration.zones.rules))
         journal.end_handles()  # the gate runs before the command
         self._deletes = False
         try:
@@ -831,7 +832,8 @@ class DocumentInstance:
         if excludes(self._program.declaration.cls, who):
             return Outcome(Code.DENIED, _DENIED), 0
         settings = self._settings_of(invocation)
-        METER.begin(settings.steps_max, settings.call_depth_max, self._program.declaration.semantics)
+        declaration = self._program.declaration
+        METER.begin(settings.steps_max, settings.call_depth_max, declaration.semantics, bool(declaration.zones.rules))
         self._journal.end_handles()
         denied = None
         try:

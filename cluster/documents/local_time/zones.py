@@ -28,7 +28,7 @@ class ZoneInfo(tzinfo):
     """A time zone with the interface of `zoneinfo.ZoneInfo`.
 
     Only `fromutc` costs steps. The interpreter calls the other methods to compare, hash and format datetimes, and how often it
-    does so depends on its version and on cached hashes.
+    does so depends on its version and on cached hashes. `cluster.documents.sandbox.costs` therefore charges by the operands.
     """
 
     __slots__ = ("_moot_class", "_moot_fixed", "_moot_key", "_moot_timeline")

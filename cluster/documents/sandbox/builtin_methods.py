@@ -32,8 +32,10 @@ from cluster.documents.sandbox import date_formats, formatting, moments, text_en
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, PREFIX, TYPES_BY_GUARD, ChargingAlias, name_of
 from cluster.documents.sandbox.costs import (
     COMPARED_PER_STEP,
+    FREE_TYPES,
     FUNCTION_STEPS,
     SCALAR_TYPES,
+    TIME_STEPS,
     charge_hash,
     charge_traversal,
     is_small,
@@ -497,10 +499,11 @@ def sort_in_place(items: list[Any], by: Any = None, reverse: bool = False) -> No
             charge(1)
             keys.append(by(item))
         leave_call()
-    widest = 0
+    widest, free = 0, FREE_TYPES if METER.zoned else SCALAR_TYPES
     for one in keys:
-        if one.__class__ not in SCALAR_TYPES:
-            widest = max(widest, 1 + charge_traversal((one,)))
+        if one.__class__ not in free:
+            # The discount below assumes native comparisons, so times must make up for it.
+            widest = max(widest, 1 + charge_traversal((one,), 4 * TIME_STEPS))
     charge(count * count.bit_length() // 16 * (1 + widest))
     if by is None:
         sort(items, None, reverse)

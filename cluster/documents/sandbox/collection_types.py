@@ -54,7 +54,7 @@ class Counter(collections.Counter[Any]):
     def most_common(self, n: int | None = None) -> list[tuple[Any, int]]:
         """Return the items and their counts, most common first."""
         charge(len(self) * len(self).bit_length() // 16)
-        charge_traversal(list(self.values()))
+        charge_traversal(list(self.values()), time_steps=2 * len(self).bit_length())
         if METER.semantics < 4 or is_totally_ordered(self.values()):
             return super().most_common(n)
         items = list(self.items())

@@ -32,38 +32,52 @@ SMALL_PARTS_MAX: Final = 8
 """The number of components of a key, at all depths combined, that the base cost of a query covers."""
 FUNCTION_STEPS: Final = 256
 """The steps charged for an exponential or a logarithm."""
+TIME_STEPS: Final = 4
+"""The steps for comparing or hashing a time in code with time zones, where that takes several offset lookups in Python.
+
+Times in UTC cost the same, because only one operand of a comparison is charged and the other may be local.
+"""
 DECIMAL_BYTES: Final = Decimal(0).__sizeof__()
 """The size of any decimal that is loaded from the state."""
 
 SCALAR_TYPES: Final = frozenset(
     {int, bool, float, NoneType, Position, Principal, UUID, datetime, date, time, timedelta, timezone, ZoneInfo, Decimal}
 )
+TIME_TYPES: Final = frozenset({datetime, time})
+FREE_TYPES: Final = SCALAR_TYPES - TIME_TYPES
+"""The types whose values never cost steps to compare or hash."""
 
 
 def charge_compare(value: T) -> T:
     """Charge for a comparison with `value`, and return it. Exhausts the budget if it is nested too deeply."""
     kind = value.__class__
-    if kind in SCALAR_TYPES:
+    if kind in FREE_TYPES:
         return value
     if kind is str or kind is bytes:
         size = len(value)  # type: ignore[arg-type]
         if size > COMPARED_PER_STEP:
             charge(size // COMPARED_PER_STEP)
         return value
-    charge_traversal(value)
+    if kind not in TIME_TYPES:
+        charge_traversal(value)
+    elif METER.zoned:
+        charge(TIME_STEPS)
     return value
 
 
 def charge_hash(value: T) -> T:
     """Charge for hashing `value`, and return it. Exhausts the budget if it is nested too deeply."""
     kind = value.__class__
-    if kind in SCALAR_TYPES:
+    if kind in FREE_TYPES:
         return value
     if kind is str:  # its hash is cached, but it is still compared with the matching key
         if len(value) >= CHECKED_PER_STEP:  # type: ignore[arg-type]
             charge_checked(len(value))  # type: ignore[arg-type]
         return value
-    charge_traversal(value)
+    if kind not in TIME_TYPES:
+        charge_traversal(value)
+    elif METER.zoned:
+        charge(TIME_STEPS)
     return value
 
 
@@ -95,7 +109,7 @@ def size_of(number: object) -> int:
     return size
 
 
-def charge_traversal(value: object) -> int:
+def charge_traversal(value: object, time_steps: int = TIME_STEPS) -> int:
     """Charge for a full traversal of `value`, and return the steps. Exhausts the budget if it is nested too deeply."""
     before = METER.steps_left
     level: list[object] = [value]
@@ -103,10 +117,14 @@ def charge_traversal(value: object) -> int:
         below: list[object] = []
         for item in level:
             kind = item.__class__
-            if kind in SCALAR_TYPES:
+            if kind in FREE_TYPES:
                 continue
             if kind is str or kind is bytes:
                 charge(len(item) // COMPARED_PER_STEP)  # type: ignore[arg-type]
+                continue
+            if kind in TIME_TYPES:
+                if METER.zoned:
+                    charge(time_steps)
                 continue
             children = _parts(item)
             if children:

@@ -22,8 +22,10 @@ from cluster.documents.sandbox.constants import ConstantList
 from cluster.documents.sandbox.costs import (
     COMPARED_PER_STEP,
     DECIMAL_BYTES,
+    FREE_TYPES,
     FUNCTION_STEPS,
     SCALAR_TYPES,
+    TIME_TYPES,
     charge_compare,
     charge_hash,
     charge_traversal,
@@ -131,7 +133,7 @@ def contains(item: Any, container: Any) -> bool:
 
 def _steps_to_compare(value: object) -> int:
     kind = value.__class__
-    if kind in SCALAR_TYPES:
+    if kind in FREE_TYPES:
         return 0
     return len(value) // COMPARED_PER_STEP if kind is str or kind is bytes else charge_traversal(value)  # type: ignore[arg-type]
 
@@ -146,7 +148,7 @@ def is_same(left: Any, right: Any, /) -> bool:
         return left is right
     if left.__class__ is not right.__class__:  # `type(price) is Price` after `Price = Decimal` compares by value
         return bool(left == right) if left.__class__ is FunctionType or right.__class__ is FunctionType else left is right
-    if isinstance(left, str | bytes | tuple) or _frozen_members(left.__class__) is not None:
+    if isinstance(left, str | bytes | tuple) or left.__class__ in TIME_TYPES or _frozen_members(left.__class__) is not None:
         charge_compare(left)
     return _is_one_value(left, right)
 

@@ -18,6 +18,7 @@ from cluster.documents.portable.sorting import sort
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
+from cluster.documents.state.local_keys import in_utc
 from cluster.documents.state.node import Node, check_depth, clone, hand_out, set_slot, snapshot, stored, stored_plain
 from cluster.documents.state.places import log, log_all, place, release, taken
 from cluster.documents.state.types import Schema, StateType, expected, kept_for
@@ -79,17 +80,17 @@ class List(Node, MutableSequence[T]):
     def __contains__(self, value: object) -> bool:
         self._check_live()
         self._charge(len(self._items))
-        return value in self._items
+        return in_utc(value) in self._items
 
     def index(self, value: Any, start: int = 0, stop: int | None = None) -> int:
         self._check_live()
         self._charge(len(self._items))
-        return search(self._items.index, value, start, len(self._items) if stop is None else stop)
+        return search(self._items.index, in_utc(value), start, len(self._items) if stop is None else stop)
 
     def count(self, value: Any) -> int:
         self._check_live()
         self._charge(len(self._items))
-        return self._items.count(value)
+        return self._items.count(in_utc(value))
 
     def copy(self) -> list[T]:
         """The elements as a plain list."""

@@ -514,7 +514,8 @@ class Evaluator:
         result: Any = None
         failed: BaseException | None = None
         try:  # the guard may raise anywhere between `begin` and `end`
-            METER.begin(steps or self._settings.steps_max, self._settings.call_depth_max, self._declaration.semantics)
+            semantics, zoned = self._declaration.semantics, bool(self._declaration.zones.rules)
+            METER.begin(steps or self._settings.steps_max, self._settings.call_depth_max, semantics, zoned)
             try:
                 result = action()
                 if METER.limit or METER.refusal is not None:

@@ -150,6 +150,9 @@ def test_skipped_and_repeated_times_find_what_was_stored_under_them(stage, kind,
         assert self.counts[key] == self.counts.get(key) == self.counts.setdefault(key, 2) == self.counts.pop(key) == 1
         assert key in self.seen and key in self.rows and key in OrderedSet([key])
         assert self.rows[key] == self.rows.find(indexed=key) == self.rows.find(scanned=key) == row
+        self.queue.append(key)
+        assert key in self.queue and self.queue.count(key) == 1
+        self.queue.remove(key)
         self.seen.remove(key)
         del self.rows[key]
         assert not (self.counts or self.seen or self.rows)
@@ -157,6 +160,7 @@ def test_skipped_and_repeated_times_find_what_was_stored_under_them(stage, kind,
     row = f"class Row(Record):\n    key: {kind}\n    indexed: {kind}\n    scanned: {kind}\n"
     fields = f"""
     counts: dict[{kind}, int] = field.public()
+    queue: list[{kind}] = field.public()
     seen: OrderedSet[{kind}] = field.public()
     rows: Table[Row] = field.public(key="key", index=("indexed",))
     """
