@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from cluster.documents.runtime import Code, Outcome
+from cluster.documents.runtime import ADDED_CHANNEL, Code, Outcome
 from cluster.errors import InvalidRequest, NotArmed
 from cluster.shard.apply.run import Run, check_usable
 from cluster.shard.model.decoders import of_json
@@ -94,5 +94,13 @@ def settle(live: LiveDocument, command: LogCommand, outcome: Outcome, now_ms: in
     elif before is None:
         live.lifetime = Lifetime(period_ms, now_ms)
     else:
-        is_use = command.principal != TIME_PRINCIPAL and command.kind not in _BACKGROUND and outcome.code is not Code.DENIED
-        live.lifetime = Lifetime(period_ms, now_ms if is_use else before.used_ms, before.watched)
+        live.lifetime = Lifetime(period_ms, now_ms if _is_use(command, outcome) else before.used_ms, before.watched)
+
+
+def _is_use(command: LogCommand, outcome: Outcome) -> bool:
+    """Whether a command restarts the period. Nobody whom the gate denies may keep a document from expiring."""
+    if command.principal == TIME_PRINCIPAL or command.kind in _BACKGROUND:
+        return False
+    if command.channel == ADDED_CHANNEL:  # a batch succeeds even if all its increments are denied
+        return bool(outcome.writes)
+    return outcome.code not in (Code.DENIED, Code.REJECTED)  # a delivery is rejected before the gate runs
