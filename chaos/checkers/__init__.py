@@ -17,6 +17,7 @@ Raft and apply:
     erasures.py         erased data leaves no trace
     webhooks.py         verified deliveries run once, and others never
     purges.py           purged documents leave no row, and their positions never repeat
+    local_time.py       cron alarms fire once per scheduled time when the clocks change
     endings.py          no document expires early
     files.py            durability and garbage collection of large files
     transfers.py        exports and imports keep every document and alarm exactly once

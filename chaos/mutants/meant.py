@@ -56,7 +56,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "upgrades": (*_STATE, "upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "liveness"),
     "by_hand": (*_STATE, "by hand", "thaws", "erasures", "purges", "alarms", "watches", "liveness"),
     "endings": ("endings",),
-    "waiting": ("alarms", "asks", "time", "equal replicas", "divergence", "liveness"),
+    "waiting": ("alarms", "asks", "time", "local time", "equal replicas", "divergence", "liveness"),
     "working": ("kiosks", "liveness"),
     "links": ("links", "liveness"),
     "sends": ("sends", "processes", "liveness"),

@@ -23,6 +23,7 @@ from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
 from chaos.sim.gateway_partition import Parting, parting_of
 from chaos.sim.impatience import is_impatient
+from chaos.sim.local_time import has_local_time
 from chaos.sim.purges import has_purges
 from chaos.sim.scenario import PATIENT_MS, Scenario, deafens
 from chaos.sim.webhooks import has_webhooks
@@ -212,6 +213,7 @@ ARCHIVED_HISTORY = Reach("archives, old history", lambda scenario: ARCHIVES.reac
 OPERATOR_EDITS = Reach("operator edits", lambda scenario: scenario.operator_edits)
 TRANSFERS = Reach("transfers", lambda scenario: scenario.transfers)
 ERASURES = Reach("erasures", lambda scenario: scenario.erasures)
+LOCAL_TIME = Reach("local time", has_local_time)
 PURGES = Reach("purges", has_purges)
 ENDINGS = Reach("endings", has_endings)
 WEBHOOKS = Reach("webhooks", has_webhooks)

@@ -6,10 +6,12 @@ from statistics import median
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import CLOCK_JUMPS, CLOCKS, CLOCKS_AHEAD, LONE_ALARMS, ONE_CLOCK_AHEAD
+from chaos.mutants.reach import CLOCK_JUMPS, CLOCKS, CLOCKS_AHEAD, LOCAL_TIME, LONE_ALARMS, ONE_CLOCK_AHEAD
 from cluster.core import clocks as clocks_module
 from cluster.core.clocks import Clocks
 from cluster.documents.handlers.alarms import PendingHandlers
+from cluster.documents.local_time.cron import Cron
+from cluster.documents.local_time.rules import Timeline
 from cluster.errors import NotArmed
 from cluster.ids import NodeId
 from cluster.shard.proposals.alarms import Alarms
@@ -22,6 +24,23 @@ MUTANTS, mutant = collector()
 @mutant("a cancelled alarm still rings", CLOCKS)
 def cancelled_alarm_rings(patch: Patch) -> None:
     patch.set(PendingHandlers, "cancel", lambda pending, what: int(what in pending._alarms))
+
+
+@mutant("a daily cron alarm fires twice when the clocks go back, and not at all when they skip its time", LOCAL_TIME)
+def cron_follows_elapsed_time(patch: Patch) -> None:
+    parse = Cron.__init__
+
+    def as_hourly(cron: Cron, expression: str) -> None:
+        parse(cron, expression)
+        cron.is_hourly = True
+
+    patch.set(Cron, "__init__", as_hourly)
+
+
+@mutant("the second occurrence of a repeated local time has the offset of the first", LOCAL_TIME)
+def fold_ignored(patch: Patch) -> None:
+    at_wall = Timeline.at_wall
+    patch.set(Timeline, "at_wall", lambda timeline, wall, fold: at_wall(timeline, wall, 0))
 
 
 @mutant("it is not written to disk that an alarm has rung, so it rings again after a restart", CLOCKS)

@@ -60,8 +60,9 @@ Clients and operators:
     operator_edits.py       repairs and forks documents
     erasures.py             erases documents or their history
     purges.py               purges erased keys and deletes spaces
+    local_time.py           takes cron alarms through daylight saving transitions
     endings.py              lets documents expire and delete themselves
-    final_phase.py          what those two phases share
+    final_phase.py          what those phases share
     uploading.py            clients that upload large files
     webhooks.py             a provider that redelivers webhooks
     transfers.py            exports a space and imports it into another

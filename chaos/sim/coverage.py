@@ -81,6 +81,7 @@ MARKS: dict[str, str] = {
     "webhooks_redelivered": "webhooks were refused, accepted and redelivered while nodes crashed",
     "spaces_deleted": "erased keys were purged and reused, and then all spaces were deleted",
     "documents_expired": "documents expired and deleted themselves while nodes crashed",
+    "clocks_changed": "cron alarms fired across both daylight saving transitions while nodes crashed",
     "files_hung": "a large file was attached to a document",
     "files_copied": "a document with large files was copied",
     "files_restored": "a new cluster restored large files from the archive of a lost one",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -14,7 +13,6 @@ from chaos.sim.clients import SessionClient
 from chaos.sim.final_phase import FinalPhase
 from chaos.sim.observer import Observer
 from chaos.sim.randomness import Streams
-from cluster.documents.deploy.bundle import from_path
 from cluster.session.client_events import Answered, ArgumentsRefused, Changed, Ended, Unwatched, Watched
 from cluster.session.operations import Kind
 
@@ -64,8 +62,7 @@ class Endings(FinalPhase):
         world, (hall, *left) = self._world, WATCHED
         self._world.dismiss_workloads()
         world.observers[Observer.turned].append(self._expiries)
-        self._decide("deploy", {"space": SPACE, "bundle": base64.b64encode(from_path(SOURCE).encode()).decode()})
-        self._await(lambda: [f"{node.name} lags" for node in world.running() if not node.core.metadata.find_space(SPACE)])
+        self._deploy(SOURCE)
         viewer = _Viewer(world, VIEWER)
         viewer.start()
         for key in WATCHED:

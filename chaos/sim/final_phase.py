@@ -1,14 +1,16 @@
-"""The base of the phases that follow a run's last check, because they destroy documents."""
+"""The base of the phases that follow a run's last check, because they destroy documents or skip time."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
+from cluster.documents.deploy.bundle import from_path
 from cluster.session.operations import Kind, Operation, Reply
 
 if TYPE_CHECKING:
@@ -38,6 +40,12 @@ class FinalPhase:
         node.kill(source.random())
         world.run_until(world.now_ms + source.uniform(0.0, DOWN_MS))
         node.restart()
+
+    def _deploy(self, source: Path) -> None:
+        """Deploy the space, and wait until all nodes know it."""
+        world, space = self._world, self._space
+        self._decide("deploy", {"space": space, "bundle": from_path(source).encode()})
+        self._await(lambda: [f"{node.name} lags" for node in world.running() if not node.core.metadata.find_space(space)])
 
     def _decide(self, channel: str, request: dict[str, object]) -> None:
         replies: list[Reply] = []

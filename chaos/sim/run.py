@@ -54,6 +54,7 @@ from chaos.sim.gateway_partition import partition_gateway
 from chaos.sim.gathering import gather_clients
 from chaos.sim.guard import AmbientAccess, sealed
 from chaos.sim.large.maintenance import maintain_host
+from chaos.sim.local_time import LocalTime, has_local_time
 from chaos.sim.node import SimulatedNode
 from chaos.sim.observer import Observer
 from chaos.sim.older_code import as_of_0_2
@@ -299,6 +300,8 @@ def _run_phases(world: World) -> float:
         Purges(world).run()
     if has_webhooks(scenario):
         Webhooks(world).run()
+    if has_local_time(scenario):
+        LocalTime(world).run()
     return healed_ms
 
 

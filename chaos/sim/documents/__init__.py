@@ -11,6 +11,7 @@ kiosk.py     many questions, for functions that answer
 remains.wat, remains.js   what calls of WebAssembly and of programs leave behind
 leaky.py     a handler that reads what differs between nodes
 parcel.py    exported and imported
+belfry.py    cron alarms in a time zone
 party.py     expires or deletes itself
 payee.py     a signed webhook
 journal.py   the commands that it ran, for runs with disasters
