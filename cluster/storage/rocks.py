@@ -70,6 +70,10 @@ RECLAIM_PAUSE_MS: Final = 5_000.0
 RECLAIM_PAUSE_MS_MAX: Final = 300_000.0
 SCRUB_PAUSE_MS: Final = 60_000.0
 """The minimum interval between scrubs. Each flushes all families, so many deleted files should share one."""
+SHRINK_PAUSE_MS: Final = 3_600_000.0
+"""The interval at which all families are flushed, and small ones are compacted if they contain deletions."""
+SMALL_FAMILY_BYTES: Final = 64 * MIB
+"""The largest family that is compacted at that interval, which bounds the cost."""
 RECOVERY_PAUSE_MS: Final = 1_000.0
 """The minimum interval between recoveries, which block the node. A disk may report space that this user cannot use."""
 RECOVERY_SLACK_BYTES: Final = 2 * MIB
@@ -128,6 +132,7 @@ class RocksEngine:
         "_scrub_due_ms",
         "_scrubbed",
         "_settings",
+        "_shrink_due_ms",
         "_synced",
         "_syncing",
         "_write_options",
@@ -159,6 +164,7 @@ class RocksEngine:
         self._scrub_due_ms = 0.0
         self._scrubbed: dict[Family, int] = {}
         """The number of erased ranges that the last `scrub` completed."""
+        self._shrink_due_ms: float | None = None
         self._synced = -1
         self._write_options = WriteOptions()
         self._write_options.no_slowdown = True
@@ -472,7 +478,7 @@ class RocksEngine:
         self._erased[family].add(start, end)
 
     def scrub(self, now_ms: float) -> None:
-        """Start purging the bytes of deleted files and spaces from the disk. Call it periodically while the disk has space."""
+        """Start purging the bytes of deleted data from the disk. Call it periodically while the disk has space."""
         if not self._may_compact:
             return
         while self._scrubbed:
@@ -480,9 +486,14 @@ class RocksEngine:
             self._erased[family].forget(count)
         if now_ms < self._scrub_due_ms:
             return
+        if self._shrink_due_ms is None:
+            self._shrink_due_ms = now_ms + SHRINK_PAUSE_MS
         if ranges := {family: erased.ranges.copy() for family, erased in self._erased.items() if erased.ranges}:
             self._scrub_due_ms = now_ms + SCRUB_PAUSE_MS
             self._in_background(partial(self._scrub, ranges))
+        elif now_ms >= self._shrink_due_ms:
+            self._shrink_due_ms = now_ms + SHRINK_PAUSE_MS
+            self._in_background(self._shrink)
 
     @property
     def _may_compact(self) -> bool:
@@ -505,6 +516,23 @@ class RocksEngine:
         """Compact only the table files that contain deletions, so the cost is low if there are none."""
         for family in Family:
             self._compact(family, self._deleted(family))
+
+    def _shrink(self) -> None:
+        """Release the memtables, the write-ahead logs and the deleted data of small families.
+
+        RocksDB does that only in response to further writes, so a quiet node would keep the size of its last peak.
+        """
+        for family in Family:
+            deleted = self._deleted(family)
+            if deleted and self._is_small(family):
+                starts, ends = zip(*deleted, strict=True)
+                self._compact(family, [(min(starts), max(ends))], rewrite=True)
+
+    def _is_small(self, family: Family) -> bool:
+        with self._reclaiming:
+            if not self._takes_writes:
+                return False
+            return (self._families[family].property_int_value("rocksdb.live-sst-files-size") or 0) <= SMALL_FAMILY_BYTES
 
     def _scrub(self, ranges: dict[Family, list[KeyRange]]) -> None:
         """Flush all families and compact the ranges.

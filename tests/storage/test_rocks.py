@@ -28,7 +28,7 @@ from cluster.storage.history import HistoryStore
 from cluster.storage.log import ShardLog
 from cluster.storage.records import NOT_WAITING, RecordStore, Waiting
 from cluster.storage.reserve import RESERVE_FILE, Reserve
-from cluster.storage.rocks import SCRUB_PAUSE_MS, RocksEngine, RocksSettings, _typed
+from cluster.storage.rocks import SCRUB_PAUSE_MS, SHRINK_PAUSE_MS, RocksEngine, RocksSettings, _typed
 from tests.gateway.serving import eventually
 
 LAST = b"\xff" * 16
@@ -225,6 +225,23 @@ class TestScrub:
         self.look(engine, 0.0)
         engine.close()
         assert not [file for kind in ("*.sst", "*.log") for file in tmp_path.glob(kind) if key in file.read_bytes()]
+
+    @pytest.mark.parametrize("is_small", [True, False])
+    def test_a_quiet_node_shrinks(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_small: bool) -> None:
+        if not is_small:
+            monkeypatch.setattr("cluster.storage.rocks.SMALL_FAMILY_BYTES", 1_000)
+        engine, value, puts, deletion = RocksEngine.open(tmp_path), os.urandom(100_000), Batch(), Batch()
+        puts.put(Family.RECORDS, b"ended", value)
+        puts.put(Family.RECORDS, b"kept", b"value")
+        deletion.delete(Family.RECORDS, b"ended")
+        self.look(engine, 0.0)
+        for hours, batch in enumerate((puts, deletion), 1):
+            engine.write(batch)
+            self.look(engine, hours * SHRINK_PAUSE_MS)
+        assert engine.get(Family.RECORDS, b"kept") == b"value"
+        engine.close()
+        size = sum(file.stat().st_size for kind in ("*.sst", "*.log") for file in tmp_path.glob(kind))
+        assert (size < len(value)) == is_small
 
     async def test_files_that_are_erased_meanwhile_wait_for_the_next_time(self, tmp_path: Path) -> None:
         engine = RocksEngine.open(tmp_path)
