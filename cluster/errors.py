@@ -310,6 +310,7 @@ class Unauthenticated(RejectedError):
 
     cause: why a secure cluster rejected the token, for example `missing`, `expired`, `signature` or `other_cluster`.
     listens: `loopback` if a plain cluster, which accepts only local clients, rejected a remote one.
+    webhook: why a delivery was not verified: `unknown`, `header`, `signature`, `timestamp` or `document`.
     """
 
 

@@ -80,6 +80,7 @@ async def test_a_request_is_a_dict_with_plain_values() -> None:
                     "settings": {"steps_max": "10"},
                     "plan": None,
                     "drop_fields": False,
+                    "hosts": [],
                 },
             )
         ]
