@@ -10,7 +10,6 @@ A failed write or sync stops the node, because only a restart can establish what
 from __future__ import annotations
 
 import asyncio
-import gc
 import logging
 import time
 from collections import Counter
@@ -27,6 +26,7 @@ from cluster.ids import NodeId
 from cluster.logs import log_event
 from cluster.node.call_times import CallTimes
 from cluster.node.disk_space import DiskSpace
+from cluster.node.garbage import Collector
 from cluster.node.guard import Guard
 from cluster.node.long_turns import LongTurns
 from cluster.node.stall_heartbeats import StallHeartbeater
@@ -50,11 +50,6 @@ STALL_RETRY_MS = 5
 STALL_RETRIES_MAX = 1000
 """A write stall of the storage engine that outlasts these retries stops the node."""
 
-YOUNG_COLLECTION_EVERY_TURNS = 32
-"""A young-generation collection visits every object allocated since the previous one, so it must run often. After 512 turns
-that each create hundreds of documents, it would visit half a million objects and take most of a second.
-"""
-FULL_COLLECTION_EVERY_TURNS = 20_000
 LEADER_CHANGES_LOGGED_MAX = 8
 """Above this many leader changes in one turn, only counts are logged. A node failure can change thousands of leaders."""
 STALL_MS_MIN = 100.0
@@ -72,8 +67,6 @@ block on the disk.
 """
 CHAIN_MS = 10.0
 """How long a node without peers keeps executing follow-up commands before it syncs and yields to the event loop."""
-IDLE_MS = 20.0
-"""A full garbage collection may run if nothing is due for this long."""
 TIMER_LATE_MS = 2
 """Added to timers, because the event loop rounds to whole milliseconds and could fire before anything is due."""
 _log = logging.getLogger(__name__)
@@ -151,7 +144,7 @@ class NodeLoop:
         self._timer: asyncio.TimerHandle | None = None
         self._deliver: dict[int, Callable[[list[Reply | Delta]], None]] = {}
         self._stopped = False
-        self._collected_at_turn = 0
+        self._collector = Collector()
         self.on_control: Callable[[StreamKey, Operation], None] = self._refuse_control
         """Receives admin calls that other nodes forward. Set by `LeaderCalls`."""
         self._disk = disk
@@ -321,8 +314,7 @@ class NodeLoop:
             self._on_metadata()
         if core.fenced:
             raise IdentityFenced(core.fenced)
-        if self.turns % YOUNG_COLLECTION_EVERY_TURNS == 0:
-            self._collect_young()
+        self._collector.after_turn()
         if core.liveness.full_round_ms != round_before_ms:
             self._on_heartbeats()
         for begin in self.on_turn:
@@ -555,23 +547,13 @@ class NodeLoop:
             return
         now_ms = monotonic_ms()
         delay_ms = max(0.0, self.core.deadline_ms - now_ms)
-        self._collect_when_idle(delay_ms)
+        self._collector.before_wait(delay_ms)
         if self._timer is not None:
             self._timer.cancel()
         late_ms = TIMER_LATE_MS if delay_ms else 0
         timer_ms = int(min(delay_ms, 60_000.0)) + late_ms
         self._timer_due_ms = now_ms + timer_ms
         self._timer = self._loop.call_later(timer_ms / 1000, self._on_timer)
-
-    def _collect_young(self) -> None:
-        """Collect the young generations. This is a separate function so that the log of slow turns can name it."""
-        gc.collect(1)
-
-    def _collect_when_idle(self, delay_ms: float) -> None:
-        """Run an occasional full garbage collection while the event loop is idle."""
-        if delay_ms > IDLE_MS and self.turns - self._collected_at_turn > FULL_COLLECTION_EVERY_TURNS:
-            self._collected_at_turn = self.turns
-            gc.collect()
 
     def _on_timer(self) -> None:
         self._timer = None

@@ -3,8 +3,7 @@
     python -m tests.node.expired_rooms [ROOMS [WAVES]]
 
 Retention periods cannot be configured below a day, so a `sitecustomize` module shortens them in the node's process, together
-with the intervals of compaction and of garbage collection. A document's state has reference cycles, so only a full collection
-frees it.
+with the interval of compaction.
 """
 
 from __future__ import annotations
@@ -28,13 +27,11 @@ KEPT_S = 2
 SHRINK_S = 15
 SHORTENED = f"""
 from cluster.core.config import CoreConfig
-from cluster.node import loop
 from cluster.node.assembly import core
 from cluster.storage import rocks
 
 short = dict.fromkeys(("history_ms", "tombstones_kept_ms", "log_kept_ms"), {KEPT_S * 1000})
 core.CoreConfig = lambda *given, **named: CoreConfig(*given, **named | short)
-loop.FULL_COLLECTION_EVERY_TURNS = 200
 rocks.SHRINK_PAUSE_MS = {SHRINK_S * 1000}
 """
 
