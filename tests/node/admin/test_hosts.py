@@ -1,100 +1,57 @@
-"""Tests for assigning host names to spaces: ownership, roles, validation and certificates."""
+"""Tests for taking the nodes of a host out of service together."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import json
-import ssl
-import time
-from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
-from cluster.access import on_behalf_of
-from cluster.client import connect
-from cluster.errors import InvalidRequest, InvalidSetting, PermissionDenied
-from cluster.node.admin.hosts import would_change
-from cluster.security.tokens import TokenSigner
-from cluster.shard.model.cluster_metadata import ClusterMetadata
-from cluster.shard.system.hosts import AssignHosts, decide
-from cluster.shard.system.program import OPERATOR
-from tests.gateway.test_hosting import QUIZ, SOURCE, site
-from tests.node.test_access import a_cluster, load_credentials
-from tests.shard.system.test_access import Cluster
+from cluster.errors import InvalidRequest, UnknownNode
+from cluster.gossip.messages import State
+from cluster.ids import SYSTEM_SHARD
+from cluster.node.admin.leader_messages import SetMaintenanceRequest
+from cluster.node.admin.maintenance import set_maintenance, set_maintenance_as_leader
+from cluster.node.leader_transfer import transfer_all
+from cluster.node.system_document import SystemDocumentClient
+from tests.core.moving import SHARD, followers, leader_of, started
 
 
-@pytest.mark.parametrize(
-    "name", ["", "localhost", "127.0.0.1", "a.b:80", "https://a.b", "*.a.b", "a.b.", "-a.b", "é.fr", "a.b\n", "a." * 127 + "b"]
-)
-def test_invalid_names_are_rejected(name: str) -> None:
-    with pytest.raises(InvalidRequest, match="invalid host name"):
-        decide(AssignHosts("quiz", (name,)), ClusterMetadata(), "", 0)
+def label(core: Any, *together: str) -> None:
+    """Put these nodes on the host `a` in one node's metadata."""
+    nodes = tuple(replace(each, host_label="a" if each.node in together else "") for each in core.metadata.current.nodes)
+    core.metadata.current = replace(core.metadata.current, nodes=nodes)
 
 
-def test_no_name_is_assigned_while_older_nodes_may_join() -> None:
-    context, request = Mock(), AssignHosts("quiz", (QUIZ,))
-    context.core.metadata.current, context.system_document.sender = ClusterMetadata(bundle_format=3), OPERATOR
-    with pytest.raises(InvalidRequest, match="finish-upgrade"):
-        would_change(context, request, 3)
-    assert would_change(context, request, 4)
+async def test_the_quorum_is_checked_for_the_host_as_a_whole() -> None:
+    world = started(nodes=3, registry=True)
+    core = world.leader_of(SYSTEM_SHARD).core
+    label(core, "n1", "n2")
+    nodes = [SimpleNamespace(node=name, state=State.ALIVE) for name in world.nodes]
+    context = Mock(core=core, nodes=lambda: nodes, wall_ms=lambda: 0, system_document=SystemDocumentClient(core, Mock()))
+    assert not (await set_maintenance_as_leader(context, SetMaintenanceRequest("n1", 1_000, dry_run=True))).blockers
+    refused = await set_maintenance_as_leader(context, SetMaintenanceRequest(duration_ms=1_000, host="a"))
+    assert {each.why for each in refused.blockers} == {"2 of its 3 voters would be lost (n1, n2)"}
+    with pytest.raises(UnknownNode, match="labels in use: a"):
+        await set_maintenance_as_leader(context, SetMaintenanceRequest(host="b"))
+    with pytest.raises(InvalidRequest, match="not both"):
+        await set_maintenance_as_leader(context, SetMaintenanceRequest("n1", host="a"))
 
 
-def test_the_system_document_checks_the_role_again() -> None:
-    cluster = Cluster()
-    assert cluster.refusal(cluster.run("hosts", on_behalf_of("owen@staff"), space="quiz", hosts=[QUIZ])) == "PermissionDenied"
+@pytest.mark.parametrize(("host", "message"), [("a", "older release is running on n2"), ("a" * 59, "at most 58")])
+async def test_a_host_that_cannot_hold_the_lock_is_refused(host: str, message: str) -> None:
+    with pytest.raises(InvalidRequest, match=message):
+        await set_maintenance(Mock(versions=lambda: {"n2": 3}), {"host": host, "duration_ms": 1_000})
 
 
-async def page_at(host: str, port: int, ca: str) -> bytes:
-    trusting = ssl.create_default_context(cadata=ca)
-    reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting, server_hostname=host)
-    with contextlib.closing(writer):
-        writer.write(f"GET /room/AB HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n".encode())
-        return (await asyncio.wait_for(reader.read(), 20)).partition(b"\r\n\r\n")[2]
-
-
-async def test_a_name_belongs_to_one_space_until_an_operator_releases_it(tmp_path: Path) -> None:
-    quiz, shop = ({"space": name, "bundle": site(name).encode()} for name in ("quiz", "shop"))
-    async with a_cluster(tmp_path, init="secure") as (node, _):
-        secrets, port = load_credentials(tmp_path / "n1").secrets, node.config.client_port
-        address, ca = f"127.0.0.1:{port}", secrets.authority.certificate_pem.decode()
-        local = TokenSigner(secrets.token_key, node.storage.cluster_id.hex()).create("n1@node", 600, int(time.time()))
-        async with connect(address, token=local, ca=ca) as operator:
-            for name in (QUIZ.upper(), f"www.{QUIZ}"):
-                await operator.admin("DeploySpace", **quiz, hosts=[name])
-            assert await page_at(QUIZ, port, ca) == b"quiz index.html"
-            with pytest.raises(InvalidRequest, match="belongs to space quiz"):
-                await operator.admin("DeploySpace", **shop, hosts=[QUIZ])
-            pageless = [{"path": "room.py", "content": SOURCE.replace('page="static/index.html", ', "").encode()}]
-            with pytest.raises(InvalidRequest, match="add the option page="):
-                await operator.admin("DeploySpace", space="shop", files=pageless, hosts=["shop.example"])
-            with pytest.raises(InvalidSetting):
-                await operator.admin("ConfigureSpace", space="quiz", settings={"hosts": "[1]"})
-
-            await operator.admin("AddAuthority", name="staff")
-            for space in ("quiz", "shop"):
-                await operator.admin("GrantRole", principal="owen@staff", role="ROLE_OWNER", space=space)
-            token = (await operator.admin("CreateToken", principal="owen@staff", duration_ms=600_000)).token
-            async with connect(address, token=token, ca=ca) as owner:
-                await owner.admin("DeploySpace", **quiz, hosts=[QUIZ])
-                for name in (QUIZ, "shop.example"):
-                    with pytest.raises(PermissionDenied, match="only an operator"):
-                        await owner.admin("DeploySpace", **shop, hosts=[name])
-                with pytest.raises(PermissionDenied, match="only an operator"):
-                    await owner.admin("ConfigureSpace", space="quiz", settings={"hosts": "null"})
-                shown = {each.name: each.value for each in (await owner.admin("GetSpaceSettings", space="quiz")).settings}
-                assert json.loads(shown["hosts"]) == [QUIZ, f"www.{QUIZ}"]
-            assert node.core.metadata.find_space("shop") is None, "a rejected name deploys nothing"
-
-            await operator.admin("ConfigureSpace", space="quiz", settings={"hosts": "null"})
-            with pytest.raises(ssl.SSLCertVerificationError):
-                await page_at(QUIZ, port, ca)
-            await operator.admin("DeploySpace", **shop, hosts=[QUIZ])
-            assert await page_at(QUIZ, port, ca) == b"shop index.html"
-            await operator.admin("RotateSecrets")
-            rotated = load_credentials(tmp_path / "n1").secrets.authority.certificate_pem.decode()
-            assert rotated != ca
-            assert await page_at(QUIZ, port, rotated) == b"shop index.html"
-            await operator.admin("DeleteSpace", space="shop")
-            assert node.core.metadata.hosts == {}
+@pytest.mark.parametrize("places", [(0,), (1,), (0, 1)])
+async def test_a_stopping_node_prefers_a_successor_on_another_host(places: tuple[int, ...]) -> None:
+    world = started(nodes=3, registry=True)
+    leader, others = leader_of(world), followers(world)
+    siblings = {others[place] for place in places}
+    label(leader.core, leader.name, *siblings)
+    loop = SimpleNamespace(core=leader.core, wake=lambda: world.run(200))
+    await transfer_all(cast(Any, loop), frozenset(), lambda: world.now_ms)
+    assert leader.core.routes.leader(SHARD) in (set(others) - siblings or siblings)
