@@ -17,8 +17,6 @@ from cluster.errors import PermissionDenied, Unauthenticated
 GUEST_AUTHORITY: Final = "guest"
 GUEST_TOKEN: Final = "guest:"
 """The prefix of a guest's token."""
-ALL_GUESTS: Final = f"*@{GUEST_AUTHORITY}"
-"""The name under which all guests share a quota."""
 
 _TOKEN: Final = re.compile(f"{GUEST_TOKEN}[0-9a-f]{{64}}")
 _PRINCIPAL: Final = re.compile(f"~[0-9a-f]{{32}}@{GUEST_AUTHORITY}")
@@ -42,9 +40,13 @@ def guest_named(name: str) -> str:
     return f"~{sha256(name.encode()).hexdigest()[:32]}@{GUEST_AUTHORITY}"
 
 
-def quota_holder(principal: str) -> str:
-    """Return the name under which a principal's storage is counted. A visitor can create any number of guests."""
-    return ALL_GUESTS if is_guest(principal) else principal
+def quota_holder(principal: str, space: str) -> str:
+    """Return the name under which a principal's storage is counted.
+
+    Guests share one name, because a visitor can create any number of them. It differs by space, so that the guests of one space
+    cannot exhaust the quota of another's.
+    """
+    return f"the guest pool of {space}" if is_guest(principal) else principal
 
 
 def not_admitted(space: str) -> PermissionDenied:

@@ -148,10 +148,10 @@ class Files:
         """Return the files that this node has promised to retain for a document, with their sizes."""
         return {hold.hash: hold.size for hold in self._of.get(name, NO_ENTRIES).values()}
 
-    def unnamed_in(self, name: Name, who: str) -> int:
-        """Return the size of a principal's uploads for a document that the document does not reference yet."""
-        holds = self._of.get(name, NO_ENTRIES).values()
-        return sum({hold.hash: hold.size for hold in holds if hold.who == who and hold.upload not in self._named}.values())
+    def unnamed_in(self, name: Name, holder: str) -> int:
+        """Return the size of a `quota_holder`'s uploads for a document that the document does not reference yet."""
+        holds = [hold for hold in self._of.get(name, NO_ENTRIES).values() if quota_holder(hold.who, hold.space) == holder]
+        return sum({hold.hash: hold.size for hold in holds if hold.upload not in self._named}.values())
 
     def keep(self, hold: Hold, batch: Batch) -> None:
         """Promise to retain an uploaded file."""
@@ -168,7 +168,7 @@ class Files:
     def _add(self, hold: Hold) -> None:
         self.holds[hold.upload] = self._of.setdefault((hold.space, hold.key), {})[hold.upload] = hold
         self.held[hold.hash] += 1
-        self.unnamed[quota_holder(hold.who)] += hold.size
+        self.unnamed[quota_holder(hold.who, hold.space)] += hold.size
 
     def renew(self, hold: Hold, batch: Batch) -> None:
         """Replace the promise for an upload with one that lasts longer."""
@@ -198,9 +198,10 @@ class Files:
         self.holders.pop(hold.upload, None)
 
     def _count(self, hold: Hold) -> None:
-        self.unnamed[quota_holder(hold.who)] -= hold.size
-        if not self.unnamed[quota_holder(hold.who)]:
-            del self.unnamed[quota_holder(hold.who)]
+        holder = quota_holder(hold.who, hold.space)
+        self.unnamed[holder] -= hold.size
+        if not self.unnamed[holder]:
+            del self.unnamed[holder]
 
     # -- references --------------------------------------------------------------------------------------------------
 

@@ -28,7 +28,7 @@ from cluster.storage.engine import Batch
 from cluster.storage.files import StoredFile, part_bytes
 
 UNNAMED_BYTES_MAX: Final = 256 * 1024 * 1024
-"""The limit on unreferenced uploaded bytes per principal and node. Anonymous clients count as one, and so do guests."""
+"""The limit on unreferenced uploaded bytes per `quota_holder` and node. All anonymous clients count as one principal."""
 UPLOADS_MAX: Final = 64
 UPLOADS_OF_ONE_MAX: Final = 8
 FIRST_PLACES: Final = 32
@@ -83,9 +83,9 @@ class Uploads:
             raise InvalidRequest(f"a file of at most {BLOB_BYTES_MAX} bytes must be sent inline with its message")
         if self._files.no_room:
             raise StorageFull(self._files.no_room, retry_after_ms=1000)
-        own = [upload.size for upload in self._open.values() if quota_holder(upload.who) == quota_holder(who)]
+        own = self._in_progress(quota_holder(who, operation.space))
         if who != importer_of(operation.space):
-            self._check_quotas(operation, named, set_by, sum(own))
+            self._check_quotas(operation, named, set_by)
         if len(own) >= UPLOADS_OF_ONE_MAX or not self._find_place(batch, now_ms, is_first=not own):
             raise Overloaded("too many files are being uploaded", retry_after_ms=RETRY_MS, bound="uploads_max")
         receipt = self._files.new_receipt()
@@ -101,17 +101,20 @@ class Uploads:
         """Admit the new size of an upload that `is_growing`, or drop the upload and raise TooLarge."""
         key = ((operation.space, operation.key), operation.upload)
         upload = self._open.pop(key)  # so that its previous size does not count
-        own = sum(other.size for other in self._open.values() if other.who == upload.who)
         try:
-            self._check_quotas(operation, named, set_by, own)
+            self._check_quotas(operation, named, set_by)
         except TooLarge:
             self._files.store.give_up(batch, upload.receipt)
             raise
         upload.size = operation.size
         self._open[key] = upload
 
-    def _check_quotas(self, operation: Operation, named: Mapping[str, int], set_by: SpaceSettings | None, own: int) -> None:
-        """Raise TooLarge if an upload would exceed a quota. `own` is the size of the principal's uploads in progress."""
+    def _in_progress(self, holder: str) -> list[tuple[Name, int]]:
+        """Return the document and size of each open upload of a `quota_holder`."""
+        return [(name, upload.size) for (name, _), upload in self._open.items() if quota_holder(upload.who, name[0]) == holder]
+
+    def _check_quotas(self, operation: Operation, named: Mapping[str, int], set_by: SpaceSettings | None) -> None:
+        """Raise TooLarge if an upload would exceed a quota."""
         name, size, who = (operation.space, operation.key), operation.size, operation.principal
         file_max = FILE_BYTES if set_by is None or set_by.file_bytes_max is None else set_by.file_bytes_max
         if size > file_max:
@@ -122,16 +125,16 @@ class Uploads:
         free = files_max - sum({**named, **promised}.values()) - arriving - size
         if free < 0:
             raise TooLarge(f"a document's files must not exceed {files_max} bytes in total", limit="files_bytes_max")
-        unnamed = self._files.unnamed_in(name, who)
-        unnamed += sum(upload.size for (document, _), upload in self._open.items() if document == name and upload.who == who)
+        holder = quota_holder(who, operation.space)
+        own = self._in_progress(holder)
+        unnamed = self._files.unnamed_in(name, holder) + sum(each for document, each in own if document == name)
         if unnamed and unnamed + size > free:
             raise TooLarge(
-                f"{who} has uploaded {unnamed} bytes that this document does not reference yet; send those files in a message "
-                "before uploading more",
+                f"{holder} has uploaded {unnamed} bytes that this document does not reference yet; send those files in a "
+                "message before uploading more",
                 limit="unnamed_bytes_max",
             )
-        holder = quota_holder(who)
-        if self._files.unnamed[holder] + own + size > UNNAMED_BYTES_MAX:
+        if self._files.unnamed[holder] + sum(each for _, each in own) + size > UNNAMED_BYTES_MAX:
             raise TooLarge(
                 f"{holder} recently uploaded {self._files.unnamed[holder]} bytes that no document references; send those "
                 "files in a message before uploading more",

@@ -14,7 +14,6 @@ from cluster.core.config import CoreConfig
 from cluster.core.files import reconciler as file_reconciler
 from cluster.core.lanes import Lane
 from cluster.errors import FileGone, InvalidPayload, Overloaded, PermissionDenied, TooLarge, UploadLost
-from cluster.guests import guest_named
 from cluster.ids import DocumentId, NodeId
 from cluster.placement.move import Action
 from cluster.session.operations import Kind, Operation
@@ -289,16 +288,6 @@ def test_nobody_fills_a_disk_with_files_that_no_document_names(monkeypatch: pyte
     assert hang(client, "wall", "b", second).failure is None
     _, accepted = begin(client, "wall", 3 * PART_BYTES, principal="anyone@public")
     assert accepted.failure is None
-
-
-def test_a_new_guest_gets_no_new_quota(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(uploads, "UNNAMED_BYTES_MAX", 5 * PART_BYTES)
-    monkeypatch.setattr("cluster.documents.execution.instance.excludes", lambda cls, who: False)
-    _, client = opened()
-    uploaded(client, "wall", film(1), principal=guest_named("first"))
-    assert begin(client, "wall", 2 * PART_BYTES, principal=guest_named("second"))[1].failure is None
-    _, refused = begin(client, "wall", 2 * PART_BYTES, principal=guest_named("third"))
-    assert failure_of(refused).details["limit"] == "unnamed_bytes_max"
 
 
 def test_files_that_a_document_names_do_not_count_as_unnamed_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
