@@ -15,6 +15,7 @@ Raft and apply:
     shelving.py         offloaded documents are in the archive
     replicas.py         replicas have identical checkpoints at the same position
     erasures.py         erased data leaves no trace
+    guests.py           guests are admitted only where allowed, and adopted exactly once
     webhooks.py         verified deliveries run once, and others never
     purges.py           purged documents leave no row, and their positions never repeat
     local_time.py       cron alarms fire once per scheduled time when the clocks change

@@ -1,18 +1,24 @@
-"""Mutants in authentication: token revocation, issuer keys and webhooks."""
+"""Mutants in authentication: token revocation, issuer keys, guests and webhooks."""
 
 from __future__ import annotations
 
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import WEBHOOKS
+from chaos.mutants.reach import GUESTS, WEBHOOKS
 from chaos.sim.webhooks import NAME
 from cluster.access import Access
+from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.http import webhooks
 from cluster.shard.system import access
 from cluster.shard.system.access import ReplaceKeys, RevokeTokens
 
 MUTANTS, mutant = collector()
+
+
+@mutant("a document relies on the gateway to reject the commands of guests", GUESTS)
+def guest_commands_unchecked(patch: Patch) -> None:
+    patch.set(DocumentInstance, "_excludes_sender", lambda instance, invocation, trigger: False)
 
 
 @mutant("a redelivered webhook runs again", WEBHOOKS)

@@ -69,7 +69,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "overload": ("overload", "files", "counted work", "assertions", "liveness"),
     "settings": ("settings", "equal replicas"),
     "clients": ("exactly once", "order", "answers", "hanging", "liveness"),
-    "letting_in": ("access", "webhooks"),
+    "letting_in": ("access", "guests", "webhooks"),
     "tracing": ("traces",),
     "transfers": ("transfers",),
     "disasters": ("owners", "states", "meanings", "losses", "repairs", "archives"),

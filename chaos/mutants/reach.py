@@ -22,6 +22,7 @@ from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
 from chaos.sim.faulty_leader import LeaderFault
 from chaos.sim.gateway_partition import Parting, parting_of
+from chaos.sim.guests import has_guests
 from chaos.sim.impatience import is_impatient
 from chaos.sim.local_time import has_local_time
 from chaos.sim.purges import has_purges
@@ -216,6 +217,7 @@ ERASURES = Reach("erasures", lambda scenario: scenario.erasures)
 LOCAL_TIME = Reach("local time", has_local_time)
 PURGES = Reach("purges", has_purges)
 ENDINGS = Reach("endings", has_endings)
+GUESTS = Reach("guests", has_guests)
 WEBHOOKS = Reach("webhooks", has_webhooks)
 RESTORED_ERASURES = Reach(
     "erasures, restores",

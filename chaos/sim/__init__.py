@@ -64,6 +64,7 @@ Clients and operators:
     endings.py              lets documents expire and delete themselves
     final_phase.py          what those phases share
     uploading.py            clients that upload large files
+    guests.py               guests who play and are adopted
     webhooks.py             a provider that redelivers webhooks
     transfers.py            exports a space and imports it into another
     orders.py               operator requests with known expected responses

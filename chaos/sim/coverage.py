@@ -78,6 +78,7 @@ MARKS: dict[str, str] = {
     "elections": "a leader was elected",
     "feeds_told": "a feed delivered a document's change to a client",
     "erasures": "a document or its history was erased",
+    "guests_adopted": "guests were admitted, locked out and adopted while nodes crashed",
     "webhooks_redelivered": "webhooks were refused, accepted and redelivered while nodes crashed",
     "spaces_deleted": "erased keys were purged and reused, and then all spaces were deleted",
     "documents_expired": "documents expired and deleted themselves while nodes crashed",

@@ -53,6 +53,7 @@ from chaos.sim.filled_disks import elect_on_full_disks
 from chaos.sim.gateway_partition import partition_gateway
 from chaos.sim.gathering import gather_clients
 from chaos.sim.guard import AmbientAccess, sealed
+from chaos.sim.guests import Guests, has_guests
 from chaos.sim.large.maintenance import maintain_host
 from chaos.sim.local_time import LocalTime, has_local_time
 from chaos.sim.node import SimulatedNode
@@ -300,6 +301,8 @@ def _run_phases(world: World) -> float:
         Purges(world).run()
     if has_webhooks(scenario):
         Webhooks(world).run()
+    if has_guests(scenario):
+        Guests(world).run()
     if has_local_time(scenario):
         LocalTime(world).run()
     return healed_ms

@@ -13,6 +13,7 @@ leaky.py     a handler that reads what differs between nodes
 parcel.py    exported and imported
 belfry.py    cron alarms in a time zone
 party.py     expires or deletes itself
+quiz.py      guests and their adoption
 payee.py     a signed webhook
 journal.py   the commands that it ran, for runs with disasters
 rooms.py     hidden fields, rows and gates, for runs with two worlds
