@@ -172,6 +172,7 @@ class Invocation(Struct, gc=False):
     index: the index that this command gets in the document.
     epoch: the document's epoch at this command.
     limits: the space's overrides of the default limits, or None.
+    knows_guests: False if release 0.3 may apply this command too, for which a guest's principal is like any other.
     """
 
     channel: str
@@ -182,6 +183,7 @@ class Invocation(Struct, gc=False):
     index: int
     epoch: int = 0
     limits: Limits | None = None
+    knows_guests: bool = True
 
 
 class Audience(Protocol):

@@ -12,11 +12,11 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.errors import ApplyHalted, CodeMissing
+from cluster.guests import GUESTS_SINCE_FORMAT
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
 
-SINCE_FORMAT: Final = 4
 SEARCHED_BYTES_MAX: Final = 4 * 1024 * 1024
 """After reading this much code, a search of all spaces pauses until the client retries."""
 _OPTION: Final = re.compile(rb'guests(?:\s*=|"\s*:\s*true)')
@@ -87,7 +87,8 @@ class GuestSpaces:
     def _code_admits(self, code_hash: bytes) -> bool:
         found = self._served[code_hash]
         if found is None:
-            found = self._served[code_hash] = self._metadata.current.bundle_format >= SINCE_FORMAT and self._examine(code_hash)
+            is_possible = self._metadata.current.bundle_format >= GUESTS_SINCE_FORMAT
+            found = self._served[code_hash] = is_possible and self._examine(code_hash)
         return found
 
     def _examine(self, code_hash: bytes) -> bool:

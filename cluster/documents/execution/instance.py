@@ -90,7 +90,7 @@ from cluster.errors import (
     RejectedError,
     StorageDamaged,
 )
-from cluster.guests import GUEST_AUTHORITY, is_guest
+from cluster.guests import GUEST_AUTHORITY, GUEST_DENIED, GUESTS_SINCE_FORMAT, is_guest
 from cluster.ids import DocumentId, Principal
 from cluster.payloads import Redacted
 
@@ -587,7 +587,8 @@ class DocumentInstance:
         additions, settings = decode_additions(invocation.payload), self._settings_of(invocation)
         channel, denied, steps = self._program.tally(additions.tally), {}, 0  # steps: used by the gate
         failed: Outcome | None = None
-        asks = self._command_gate is not None or channel.allow is not anyone or any(map(is_guest, additions.by))
+        asks = self._command_gate is not None or channel.allow is not anyone
+        asks = asks or any(self._excludes(Principal.parse(who), invocation) for who in filter(is_guest, additions.by))
         for who in additions.by if asks else ():
             if steps >= settings.steps_max:
                 denied[who] = canonical_json.encode(NOT_ASKED)
@@ -613,7 +614,7 @@ class DocumentInstance:
     def run_channel(self, channel: Channel, invocation: Invocation, trigger: Trigger | None = None) -> Outcome:
         """Run a handler as a transaction. `trigger` is None for a client message, which must pass the gate."""
         if invocation.sender.authority == GUEST_AUTHORITY and self._excludes_sender(invocation, trigger):
-            return Outcome(Code.DENIED, _DENIED)
+            return Outcome(Code.DENIED, GUEST_DENIED)
         settings, journal, meter = self._settings_of(invocation), self._journal, METER
         declaration = self._program.declaration
         meter.begin(settings.steps_max, settings.call_depth_max, declaration.semantics, bool(declaration.zones.rules))
@@ -798,7 +799,12 @@ class DocumentInstance:
     def _excludes_sender(self, invocation: Invocation, trigger: Trigger | None) -> bool:
         """Whether a guest has requested this command, even a creation, from a class that admits no guests."""
         requested = invocation.channel != UPGRADE_CHANNEL if trigger is None else trigger.gated
-        return requested and excludes(self._program.declaration.cls, invocation.sender)
+        return requested and self._excludes(invocation.sender, invocation)
+
+    def _excludes(self, who: Principal, invocation: Invocation) -> bool:
+        """Whether a command denies `who` for being a guest. Never while a replica of release 0.3 could disagree."""
+        declaration = self._program.declaration
+        return (invocation.knows_guests or declaration.semantics >= GUESTS_SINCE_FORMAT) and excludes(declaration.cls, who)
 
     def _denial(self, channel: Channel, invocation: Invocation, who: Principal) -> Outcome | None:
         """Check the gate and the channel's policy. Return the DENIED outcome, or None if both allow the principal.
@@ -829,8 +835,8 @@ class DocumentInstance:
 
     def _ask_gate(self, channel: Channel, invocation: Invocation, who: Principal) -> tuple[Outcome | None, int]:
         """Like `_denial`, but outside a running command. Also returns the steps used. Raises ApplyHalted."""
-        if excludes(self._program.declaration.cls, who):
-            return Outcome(Code.DENIED, _DENIED), 0
+        if self._excludes(who, invocation):
+            return Outcome(Code.DENIED, GUEST_DENIED), 0
         settings = self._settings_of(invocation)
         declaration = self._program.declaration
         METER.begin(settings.steps_max, settings.call_depth_max, declaration.semantics, bool(declaration.zones.rules))

@@ -37,6 +37,7 @@ DENIED_BY: Final = {
     "": "the document's gate denied access",
     "allow": NOT_ALLOWED,
     "delete": "you are not allowed to delete this document",
+    "guests": "the document's code does not admit guests",
 }
 _FAILED: Final = {
     "": "the document's gate raised an error",

@@ -107,7 +107,7 @@ class CommandRunner:
         # A new leader may not know yet that the cluster has been upgraded. A table that already tracks forgotten keys continues
         # to.
         rules = RULES[task.entry.semantics]
-        many_sessions = rules.many_sessions
+        many_sessions, guests = rules.many_sessions, rules.knows_guests
         keeps_keys = rules.keeps_keys or live.sessions.forgotten_keys is not None
         live.sessions.now_ms = now_ms if keeps_keys else 0
         for offset in offsets:
@@ -138,7 +138,9 @@ class CommandRunner:
             if usual and instance is not None and sender is not None:
                 note(shard, index, offset, command)
                 outcome = instance.run(
-                    Invocation(command.channel, payload, sender, now_ms, seeds[offset], live.index + 1, live.epoch, limits)
+                    Invocation(
+                        command.channel, payload, sender, now_ms, seeds[offset], live.index + 1, live.epoch, limits, guests
+                    )
                 )
             else:
                 found = self._check_and_run(live, command, offset, task, digest, ran)
@@ -228,6 +230,7 @@ class CommandRunner:
                 self._shard,
                 task.index,
                 task.entry.semantics,
+                RULES[task.entry.semantics].knows_guests,
             )
             KINDS[command.kind].check(live, run)
         except ApplyHalted:

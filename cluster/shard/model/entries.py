@@ -50,6 +50,7 @@ class Rules(NamedTuple):
     heals: leaders may log heals.
     purges: leaders may log purges, and the tombstone of an erased document records when it was erased.
     pins: leaders may pin commands to an incarnation or an epoch, and a document records the epoch of its creation.
+    knows_guests: code in bundle formats that predate guests denies their commands.
     """
 
     keeps_keys: bool = True
@@ -67,9 +68,12 @@ class Rules(NamedTuple):
     heals: bool = True
     purges: bool = True
     pins: bool = True
+    knows_guests: bool = True
 
 
-_RULES_3 = Rules(keeps_split_plans=False, isolates=False, imports=False, heals=False, purges=False, pins=False)
+_RULES_3 = Rules(
+    keeps_split_plans=False, isolates=False, imports=False, heals=False, purges=False, pins=False, knows_guests=False
+)
 _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
