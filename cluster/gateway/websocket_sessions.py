@@ -45,7 +45,7 @@ from cluster.gateway.stream_token import StreamToken, proven
 from cluster.gateway.token_identity import MISSING, TokenIdentity
 from cluster.http2.link import taken_since
 from cluster.http2.protocol import peer_name
-from cluster.http2.unfinished import NO_ADDRESS, Client, Unfinished
+from cluster.http2.unfinished import CONNECTION_BYTES_MAX, NO_ADDRESS, Client, Unfinished
 from cluster.http2.untaken import Backlog
 from cluster.ids import Name
 from cluster.session.failures import failure_of
@@ -105,6 +105,16 @@ def limits_of_browsers(limits: Limits) -> Limits:
     )
 
 
+def _limits_without_account(limits: Limits) -> Limits:
+    """The limits for guests and anonymous visitors. Their pages would resend a frame that exceeds their input quota forever."""
+    frame_bytes = CONNECTION_BYTES_MAX - 1024  # the quota also counts the headers of a message's fragments
+    return replace(
+        limits,
+        frame_bytes_max=min(limits.frame_bytes_max, frame_bytes),
+        payload_bytes_max=min(limits.payload_bytes_max, 500 * 1024),
+    )
+
+
 def staying(event: Reply | Delta) -> Reply | Delta:
     """Remove the list of other gateways from an event's failure, for a client that cannot fail over."""
     failure = event.failure
@@ -136,6 +146,7 @@ class WebSocketSessions:
         self.unfinished = unfinished or Unfinished()
         self.backend = backend
         self.limits = limits_of_browsers(limits)
+        self.limits_without_account = _limits_without_account(self.limits)
         self.identity = identity
         self.clock_ms = clock_ms
         self.dependencies = dependencies
@@ -423,7 +434,8 @@ class WebSocketConnection:
         if has_account(sessions.identity, caller):
             self._hold(0)
             self._stranger = None
-        session = self._session = earlier or Session(sessions.backend, self._limits, caller, sessions.clock_ms)
+        limits = self._limits if self._stranger is None else sessions.limits_without_account
+        session = self._session = earlier or Session(sessions.backend, limits, caller, sessions.clock_ms)
         if self._stranger is not None:
             self._backlog = Backlog(sessions.unfinished.untaken, self._transport, is_paused=not self._writable)
             self._backlog.wakes.add(self._count)

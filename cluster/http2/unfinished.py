@@ -18,6 +18,8 @@ NO_ADDRESS: Final = ("", 0)
 """The placeholder for a client on a local socket that has no address."""
 
 MIB: Final = 1024 * 1024
+CONNECTION_BYTES_MAX: Final = MIB // 2
+"""The limit on the buffered input of one unauthenticated connection."""
 
 
 class Shares:
@@ -67,7 +69,7 @@ class Unfinished:
         self.bytes_max = bytes_max
         self.held_bytes = 0
         self.requests = Shares(16, 256, 512)
-        self.bytes = Shares(MIB // 2, 8 * MIB, 16 * MIB)
+        self.bytes = Shares(CONNECTION_BYTES_MAX, 8 * MIB, 16 * MIB)
         self.untaken = Untaken()
 
     @property

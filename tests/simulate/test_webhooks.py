@@ -12,7 +12,7 @@ import pytest
 from cluster.documents.handlers.outbox import Delivery
 from cluster.documents.http import webhooks
 from cluster.documents.runtime import DELIVER_CHANNEL, HTTP_CHANNEL, Code, Invocation
-from cluster.errors import HandlerFailed, InvalidBundle, PermissionDenied, UnknownChannel, UnknownRoute
+from cluster.errors import DocumentDeleted, HandlerFailed, InvalidBundle, PermissionDenied, UnknownChannel, UnknownRoute
 from cluster.ids import Principal
 from cluster.simulate import Simulation, load, simulate
 from cluster.simulate.kit import TestKit
@@ -67,6 +67,19 @@ def test_a_delivery_runs_until_it_succeeds_and_never_again(till: Simulation, tmp
     assert [till.webhook(name, id="a").status for name in ("orders", "payments")] == [200, 204]
     assert [till.webhook("payments").status for _ in range(2)] == [200, 200]
     assert till.replay().equal
+
+
+def test_deliveries_postpone_expiry_and_do_not_revive_a_document(tmp_path: Path) -> None:
+    expiring = SOURCE.replace("(Document,", "(Document, delete_after=timedelta(hours=3),")
+    till = simulated(
+        tmp_path, "from datetime import timedelta\n" + expiring.replace('raise BadRequest("not yet")', "ctx.delete()")
+    )
+    for id in "abc":
+        till.webhook("payments", id=id)
+        till.advance(timedelta(hours=2))
+    assert till.webhook("payments", id="last", body=b"refuse").status == 200
+    with pytest.raises(DocumentDeleted):
+        till.webhook("payments", id="last")
 
 
 def test_old_ids_are_evicted(till: Simulation, monkeypatch: pytest.MonkeyPatch) -> None:

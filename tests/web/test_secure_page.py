@@ -72,10 +72,10 @@ async def serving_application() -> AsyncIterator[tuple[Application, str]]:
         yield application, f"http://127.0.0.1:{port}"
 
 
-async def key_of(port: int, ca: bytes = AUTHORITY.certificate_pem) -> str:
+async def key_of(port: int, ca: bytes = AUTHORITY.certificate_pem, host: str = "127.0.0.1") -> str:
     """The key in the certificate of a server, once the authority has vouched for it, as Chromium takes it."""
     trusting = ssl.create_default_context(cadata=ca.decode())
-    _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting)
+    _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting, server_hostname=host)
     certificate = x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
     writer.transport.abort()
     public = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
