@@ -40,7 +40,8 @@ def client_of(node: Node, token: str = "", address: str = "") -> Any:
     own = NodeSecrets(Path(node.config.data_dir))
     assert own.secrets is not None
     ca = own.secrets.authority.certificate_pem.decode()
-    return connect(address or f"127.0.0.1:{node.config.client_port}", token=token or own.token(""), ca=ca)
+    address = address or f"127.0.0.1:{node.config.client_port}"
+    return connect(address, token=token or own.token(""), ca=ca, open_timeout_ms=60_000)  # a router first compiles the code
 
 
 def stored(folder: Path, text: str) -> bool:

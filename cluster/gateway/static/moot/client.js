@@ -67,7 +67,6 @@ export class Client {
   constructor({ url = globalThis.location?.origin, principal, token, guest, warnUnsent = true, offline = false, traceparent }) {
     const given = [url].flat().map((each) => new URL(PATH, each.replace(/^http/, "ws")).href);
     this.gateways = new Gateways(given, Math.random);
-    if (this.guest) this.session.limits.payload_bytes_max = 512_000; // until a node says more: a guest could never send a larger one
     this.as = principal ?? new URLSearchParams(globalThis.location?.search).get("as") ?? "";
     this.traceparent = traceparent;
     this.guest = guest && told("moot-user") === undefined;
@@ -87,7 +86,7 @@ export class Client {
     this.patience = 1;
     this.start = Date.now() - now(); // the time of the gateway when `now` was 0; this clock may be set at any time
     this.session = new Session(() => this.makeSession(), Math.random);
-    if (this.guest) this.session.limits.payload_bytes_max = 512_000; // until a node says more: a guest could never send a larger one
+    if (this.guest) this.session.limits.payload_bytes_max = 512_000; // the limit for guests, until a node reports its own
     this.over = new AbortController();
     const on = (name, listener) => globalThis.addEventListener?.(name, listener, { signal: this.over.signal });
     // Browsers draw no hidden page, so what waits for its next picture is told now.
