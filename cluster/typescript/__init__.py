@@ -8,6 +8,7 @@ state.js       `doc`, the state, with tracking of a handler's changes
 reading.js     the state as seen by read-only code
 others.js      links and access to other documents
 splice.js      computes the changed range of a long string
+current.js     the state of the current call
 call.js        the current call's clock, random numbers and log
 zones.js       time zones
 languages.js   `localeCompare` and other locale-dependent functions

@@ -1,13 +1,12 @@
-// The state of the current call, and deterministic replacements for the clock, random numbers and the console.
+// Deterministic replacements for the clock, random numbers and the console. Importing this module installs them, so document.js,
+// which tests import too, must not depend on it.
 //
 // A program is initialized once, and every call starts from the resulting memory. Variables therefore need no reset between
 // calls.
 
+import { call } from "./current.js";
 import { refuseLanguages } from "./languages.js";
 import { bare, DICTIONARY, shown } from "./values.js";
-
-/** request: undefined while the program begins. */
-export const call = { request: undefined, effects: [], log: [] };
 
 /** What only reads has no time and no chance, so that its result lasts. */
 function needsCommand(what) {

@@ -1,8 +1,9 @@
 // The handler context `ctx`: the current command, and the methods that schedule alarms and contact other parties.
 
 import { jsonOf } from "../json.js";
-import { below, call, newId } from "./call.js";
+import { below, newId } from "./call.js";
 import { policyName } from "./conditions.js";
+import { call } from "./current.js";
 import { elsewhere } from "./others.js";
 import { shown } from "./values.js";
 

@@ -1,7 +1,7 @@
 // The entry point of a deployed document, which turns a JSON request into a JSON response. docs/authoring/wasm.md defines both.
 
-import { call } from "./call.js";
 import { contextOf } from "./context.js";
+import { call } from "./current.js";
 import { BadRequest, Refused } from "./document.js";
 import { elsewhere } from "./others.js";
 import { readerOf } from "./reading.js";

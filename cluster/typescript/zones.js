@@ -2,7 +2,7 @@
 //
 // The build requests these rules only if this file is part of the program, so the library itself must not use it.
 
-import { call } from "./call.js";
+import { call } from "./current.js";
 import { shown } from "./values.js";
 
 /** Returns [offset, abbreviation] at the instant `ms`, followed by the offsets of the wall time `ms` before and after a transition. */

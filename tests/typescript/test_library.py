@@ -32,3 +32,8 @@ def test_programs_keep_the_promises_of_the_library(tmp_path: Path) -> None:
     for file in HERE.glob("*.js"):
         shutil.copy(file, tmp_path)
     node(tmp_path, "--test", *(file.name for file in HERE.glob("*.test.js")))
+
+
+def test_importing_the_library_changes_no_global(tmp_path: Path) -> None:
+    shutil.copy(HERE / "unchanged_globals.mjs", tmp_path)
+    node(with_packages(tmp_path), "unchanged_globals.mjs")
