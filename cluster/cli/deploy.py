@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple
 
 import typer
 
-from cluster.cli.output import changing, failure_of, if_json, say, styled
+from cluster.cli.output import changing, failure_of, if_json, note, say, styled
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.cli.space_check import say_doubts
@@ -25,7 +26,7 @@ from cluster.cli.space_deploy import (
 from cluster.command_errors import CommandFailed
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.project_spaces import check_distinct, space_paths
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, UnknownSpace
 from cluster.overview.rows import row_of
 from cluster.projects.page_build import build_pages
 from cluster.python_support import require_supported_python
@@ -70,17 +71,19 @@ def deploy(
         order: dict[str, Any] = {"space": space.name, "bundle": space.bundle, "plan": {}, "force": force}
         if hosts and space is spaces[0]:
             order["hosts"] = hosts
+        note(f"checking {space.name} ...")
         judged = call_deploy(cluster, **order, drop_fields=drop_fields, check_only=True)
         warnings += judged.warnings
         order["drop_fields"] = may_drop(judged, drop_fields, force, ".was()" if is_typescript(space.path) else "was=")
         orders.append(order)
+    names = dict.fromkeys(host.lower() for host in [*(hosts or ()), *_assigned_hosts(cluster, spaces[0].name)])
     rows = _deploy_all(cluster, orders[::-1])
     for space in spaces:  # only now do the links between them resolve
         if rows[space.name]["changed"]:
             say_doubts(space.name, space.bundle, cluster)
-    urls = [url for host in hosts or () for url in urls_of(cluster, host.lower())]
+    urls = [url for host in names for url in urls_of(cluster, host)]
     if_json({"spaces": rows, "warnings": warnings, "urls": urls})
-    say_urls(urls, hosts)
+    say_urls(cluster, urls)
 
 
 def _built(project: Path) -> list[_Space]:
@@ -89,6 +92,7 @@ def _built(project: Path) -> list[_Space]:
 
     paths, loader = space_paths(project), BundleLoader()
     build_pages(project)
+    note("building the documents ...")
     spaces = [
         _Space(program.declaration.cls._moot_space, path, bundle.encode())
         for path in paths
@@ -100,10 +104,20 @@ def _built(project: Path) -> list[_Space]:
     return spaces
 
 
+def _assigned_hosts(cluster: Cluster, space: str) -> list[str]:
+    """Return the host names that a space already has."""
+    try:
+        settings = cluster.ask("GetSpaceSettings", space=space).settings
+    except UnknownSpace:
+        return []
+    return [host for each in settings if each.name == "hosts" and each.value for host in json.loads(each.value)]
+
+
 def _deploy_all(cluster: Cluster, orders: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
     """Deploy in order, and return the results by space. A failure names the spaces that were already deployed."""
     rows: dict[str, dict[str, Any]] = {}
     for order in orders:
+        note(f"deploying {order['space']} ...")
         try:
             answer = call_deploy(cluster, **order)
         except (ClusterError, CommandFailed) as error:

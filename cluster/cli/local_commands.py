@@ -16,7 +16,7 @@ from cluster.cli.local_dashboard import LocalDashboard
 from cluster.cli.local_supervisor import resume_supervisor, start_supervisor, stop_supervisor, supervised
 from cluster.cli.output import command, if_json, note, out, print_line, say, table, wants_json
 from cluster.cli.overview import overview
-from cluster.cli.project_workers import has_workers, project_workers
+from cluster.cli.project_workers import has_workers, is_python_project, project_workers
 from cluster.cli.reach import reached, run
 from cluster.cli.target_options import DEFAULT_FOLDER, Folder
 from cluster.client import Client
@@ -179,7 +179,7 @@ async def _write_context(local: LocalCluster, client: Client) -> None:
     """Write the context file for applications, unless the existing one has the current certificate and a long-lived token."""
     from cluster.client.context_file import Context, ContextInvalid
     from cluster.client.credentials import claims_of
-    from cluster.local.node_secrets import FolderSecrets
+    from cluster.local.folder_secrets import FolderSecrets
 
     who = principal_of("")
     addresses = tuple([router.address for router in local.routers] or local.addresses)
@@ -227,6 +227,8 @@ def _described(local: LocalCluster) -> dict[str, Any]:
 
 
 def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
+    from cluster.documents.deploy.bundle import source_in_typescript
+
     shown = table("node", "gateway", *(("http",) if local.secure else ()), "pid", "log")
     for node in local.servers:
         http = (node.url or "off",) if local.secure else ()  # in a plain cluster, the gateway port also serves HTTP
@@ -238,6 +240,8 @@ def _print_places(local: LocalCluster, deployed: list[str], page: str) -> None:
         say(f"spaces   {', '.join(deployed)} deployed")
     say(f'apps     connect(context="{_short(local.context_path)}")')
     say(f"look     {page or 'moot dashboard'}")
+    if is_python_project(Path()) or source_in_typescript(Path()):
+        say("project  moot deploy", hint="builds and deploys this directory")
     say("try      moot doc create text/notes; moot doc watch text/notes\n         moot kill 1; moot status", "dim")
     url = next((_pages(local, node) for node in local.nodes if node.url and not local.secure), "")
     say(f"         {url}/visitors/lobby/?as=ann@acme\n" if url else "", "dim")

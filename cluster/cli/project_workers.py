@@ -25,11 +25,15 @@ def has_workers(folder: Path) -> bool:
 
     Other directories are not searched, as they may be large.
     """
+    return is_python_project(folder) and bool(worker_files(folder))
+
+
+def is_python_project(folder: Path) -> bool:
+    """Whether a directory has a pyproject.toml with a `tool.moot` table."""
     try:
-        tool = toml_of((folder / "pyproject.toml").read_bytes()).get("tool", {})
+        return "moot" in toml_of((folder / "pyproject.toml").read_bytes()).get("tool", {})
     except (OSError, ValueError):
         return False
-    return "moot" in tool and bool(worker_files(folder))
 
 
 @contextlib.asynccontextmanager

@@ -138,26 +138,37 @@ def deploy(
         deployed = cluster.ask("GetBundle", code_hash=answer.space.code_hash).bundle
         if format_of(deployed) != format_of(bundle):
             say("it keeps the semantics of the release that deployed it; increase its version to use the current ones", "dim")
-    say_urls(urls, hosts)
+    say_urls(cluster, urls)
     return Exit.DONE
 
 
-def say_urls(urls: list[str], hosts: list[str] | None) -> None:
-    """Print the URLs of the host names."""
+def say_urls(cluster: Cluster, urls: list[str]) -> None:
+    """Print the URLs of host names, with a hint if they depend on one node of a local cluster."""
     for url in urls:
         say(f"open     {url}")
-    if len(urls) > len(hosts or ()):
-        say("only https pages fail over to other nodes, in a browser that trusts the cluster's certificates", "dim")
+    if urls and cluster.way.local and not _router_port(cluster):
+        say("for a URL that survives the loss of any node, run `moot up --detach --routers 1` and deploy again", "dim")
 
 
 def urls_of(cluster: Cluster, host: str) -> list[str]:
-    """Return the URLs of a host name at the first node. A secure local cluster also has one that needs no certificate."""
+    """Return the URL of a host name at a local router, or else its URLs at the first node.
+
+    In a local cluster, the first URL needs no certificate.
+    """
+    if router_port := _router_port(cluster):
+        return [f"http://{host}:{router_port}/"]
     way = cluster.way
     port = way.addresses[0].rpartition(":")[2]
     if "token" not in way.proof(""):
         return [f"http://{host}:{port}/"]
     plain = [f"http://{host}:{node.http_port}/" for node in way.local.nodes if node.http_port] if way.local else []
     return [*plain[:1], f"https://{host}:{port}/"]
+
+
+def _router_port(cluster: Cluster) -> int:
+    """Return the plain HTTP port of a running local router, or 0."""
+    local = cluster.way.local
+    return next((each.http_port for each in local.routers if local.process(each)), 0) if local else 0
 
 
 def call_deploy(cluster: Cluster, **fields: Any) -> Any:

@@ -61,7 +61,7 @@ def way_of_local(local: LocalCluster) -> NamedCluster:
     """Return the connection details for a cluster created by `moot up`. In a secure one, commands act as one of its nodes."""
     if not local.secure:
         return NamedCluster(local.addresses, by_name, local)
-    from cluster.local.node_secrets import FolderSecrets
+    from cluster.local.folder_secrets import FolderSecrets
 
     secrets = FolderSecrets(local)
     return NamedCluster(local.addresses, lambda who: {"token": secrets.token(who), "ca": secrets.authority}, local)

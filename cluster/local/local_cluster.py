@@ -346,6 +346,7 @@ class LocalCluster:
             client_port=router.client_port,
             peer_port=router.peer_port,
             gossip_port=router.gossip_port,
+            http_port=router.http_port,
             router_credential=ROUTER_CREDENTIAL if self.secure else "",
             **shared,  # type: ignore[arg-type]
         )
@@ -370,9 +371,10 @@ class LocalCluster:
         with self._locked():
             self._stop(self.routers[count:])
             del self.routers[count:]
+            has_http = any(node.http_port for node in self.nodes)
             for number in range(len(self.routers) + 1, count + 1):
-                client, peer, gossip = choose_ports(1, PORTS_PER_NODE, kept=self._ports)[0]
-                self.routers.append(LocalNode(number, f"r{number}", client, peer, gossip))
+                client, peer, gossip, http = choose_ports(1, PORTS_PER_NODE + 1, kept=self._ports)[0]
+                self.routers.append(LocalNode(number, f"r{number}", client, peer, gossip, http_port=http if has_http else 0))
             self._save()
 
     def _config_path(self, node: LocalNode) -> Path:

@@ -7,7 +7,6 @@ never printed or stored.
 from __future__ import annotations
 
 import socket
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -15,14 +14,12 @@ from typing import Final
 from cluster.access import NODE_AUTHORITY
 from cluster.command_errors import WrongUsage
 from cluster.config import InitialNode, address_text
-from cluster.errors import ConfigurationInvalid, Unavailable
-from cluster.local.local_cluster import LocalCluster
+from cluster.errors import ConfigurationInvalid
+from cluster.local.folder_secrets import signing
 from cluster.node.membership.cluster_file import ClusterFile, load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity, process_directories
-from cluster.security.secrets import Secrets, SecretsFolder
-from cluster.security.tokens import TokenSigner
+from cluster.security.secrets import SecretsFolder
 
-TOKEN_TTL_S: Final = 60
 PROBE_TIMEOUT_S: Final = 1.0
 
 
@@ -64,41 +61,6 @@ class NodeSecrets:
         """
         assert self.secrets is not None, "a plain cluster takes no tokens"
         return signing(self.secrets, self._cluster.cluster_id.hex(), who or f"{self.node_id}@{NODE_AUTHORITY}")
-
-
-class FolderSecrets:
-    """The secrets of a secure cluster created by `moot up`, used to sign tokens for CLI commands."""
-
-    def __init__(self, local: LocalCluster) -> None:
-        self._local = local
-
-    @property
-    def _secrets(self) -> Secrets:
-        """The current secrets. They are read on each use because they can be rotated while a command runs."""
-        path = self._local.secrets_path
-        return Secrets.decode(path.read_bytes(), str(path))
-
-    @property
-    def authority(self) -> str:
-        """The CA certificate with which clients verify the gateways."""
-        return self._secrets.authority.certificate_pem.decode()
-
-    def token(self, who: str) -> Callable[[], str]:
-        """Return a token source like `NodeSecrets.token`. The source raises Unavailable until the cluster is bootstrapped."""
-
-        def sign() -> str:
-            cluster_id = self._local.cluster_id
-            if not cluster_id:
-                raise Unavailable("the cluster has not been bootstrapped yet")
-            return signing(self._secrets, cluster_id, who or f"{self._local.nodes[0].node_id}@{NODE_AUTHORITY}")()
-
-        return sign
-
-
-def signing(secrets: Secrets, cluster_id: str, who: str) -> Callable[[], str]:
-    """Return a token source for a principal."""
-    signer = TokenSigner(secrets.token_key, cluster_id)
-    return lambda: signer.create(who, TOKEN_TTL_S, int(time.time()))
 
 
 def _is_down(data_dir: Path) -> bool:

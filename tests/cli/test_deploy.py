@@ -5,12 +5,16 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
 from cluster.local.local_cluster import LocalCluster
+from cluster.local.routers import wait_for_router
 from tests.cli.terminal import Finished, called, until
 from tests.cli.test_new import npm_in
 from tests.seeds import stride
@@ -21,18 +25,55 @@ from tests.web.test_development_node import save
 pytestmark = pytest.mark.slow
 
 Deploy = Callable[..., Finished]
+SITE = """
+from moot import Document, anyone
+
+class Site(Document, page="static/index.html"):
+    gate = anyone
+"""
 
 
 @pytest.fixture(scope="module")
-def deploy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deploy]:
+def local(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     local = LocalCluster.create(tmp_path_factory.mktemp("deploy") / "cluster", 1, shards=1, http=True, secure=True, tied=True)
     run = partial(called, MOOT_CLUSTER=str(local.folder))
     try:
-        local.start(local.nodes[0])
+        local.scale_routers(1)
+        for server in local.servers:
+            local.start(server)
         until(lambda: run("status", cwd=local.folder), lambda done: done.code == 0)
-        yield partial(run, "deploy", "--json")
+        asyncio.run(wait_for_router(local, local.routers[0], 60))
+        yield local
     finally:
         local.kill_all()
+
+
+@pytest.fixture
+def deploy(local: LocalCluster) -> Deploy:
+    return partial(called, "deploy", "--json", MOOT_CLUSTER=str(local.folder))
+
+
+def test_every_deployment_reports_the_url_at_the_router(local: LocalCluster, deploy: Deploy, tmp_path: Path) -> None:
+    (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "home"\n')
+    (tmp_path / "home/static").mkdir(parents=True)
+    (tmp_path / "home/__init__.py").write_text(SITE)
+    (tmp_path / "home/static/index.html").write_text("<p>Hello</p>")
+    port = local.routers[0].http_port
+    for options in (("--host", "Site.localhost"), ()):
+        assert deploy(*options, cwd=tmp_path).json["urls"] == [f"http://site.localhost:{port}/"]
+    wait_for_page(f"http://site.localhost:{port}/")
+
+
+def wait_for_page(url: str) -> None:
+    """Deployments do not wait for routers."""
+    address = urlsplit(url)
+
+    def status() -> int:
+        with closing(HTTPConnection("127.0.0.1", address.port, timeout=30)) as connection:
+            connection.request("GET", "/", headers={"Host": address.netloc})
+            return connection.getresponse().status
+
+    until(status, lambda found: found == 200)
 
 
 def test_no_space_changes_unless_the_cluster_accepts_all(deploy: Deploy, tmp_path: Path) -> None:
@@ -69,6 +110,7 @@ def test_the_party_template_passes_its_tests(deploy: Deploy, tmp_path: Path) -> 
     if stride(2) == 1:
         done = deploy("my_game", "--host", "game.localhost", cwd=tmp_path)
         assert done.code == 0, done.out + done.err
+        wait_for_page(done.json["urls"][0])
         asyncio.run(play(done.json["urls"][0], tmp_path))
 
 
