@@ -33,7 +33,7 @@ from cluster.http2.headers import ResponseHead, literal
 from cluster.http2.limits import OF_CLIENTS
 from cluster.http2.link import Link
 from cluster.local.examples import example
-from cluster.local.node_secrets import FolderSecrets
+from cluster.local.folder_secrets import FolderSecrets
 from cluster.session.identity import RANDOM_BYTES, new_identity
 
 SPACE: Final = "visitors"

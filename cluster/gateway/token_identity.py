@@ -287,8 +287,8 @@ def _ways_in(access: Access) -> tuple[object, ...]:
 def _refuse_header() -> NoReturn:
     _refuse(
         "header",
-        f"this cluster is secure: use a token; only delegates may send the header {PRINCIPAL_METADATA!r}: "
-        "moot access grant --help",
+        f"this cluster is secure: remove ?as= or the header {PRINCIPAL_METADATA!r}, and use a token; "
+        "only delegates may name a user: moot access grant --help",
     )
 
 

@@ -58,7 +58,7 @@ NEXT_STEPS: Final = {
     "DOCUMENT_FROZEN": "reads still work; moot status shows the cause and how to thaw the document",
     "UNSUPPORTED_PYTHON": "use a supported Python version; client commands, such as moot status, also work on the current one",
     "BALANCE_EXHAUSTED": "an operator can top up the balance: moot space fund SPACE STEPS",
-    "INVALID_BUNDLE": "moot space explain CODE has an example",
+    "INVALID_BUNDLE": "see an example: moot space explain CODE",
     "INVALID_PATCH": "moot doc show SPACE/KEY shows the whole state, and --dry-run previews the patch",
     "POSITION_MOVED": "review the newer commands: moot doc log SPACE/KEY",
     "BUDGET_EXCEEDED": "moot space errors SPACE shows where the limit was reached",

@@ -90,7 +90,7 @@ def test_a_refusal_names_the_command_that_explains_it(tmp_path: Path) -> None:
     refused = failure_of(
         InvalidBundle("note.py:3: global: global variables cannot be assigned; declare a field", first="global")
     )
-    assert refused.next_step == "moot space explain global has an example"
+    assert refused.next_step == "see an example: moot space explain global"
     explained = called("space", "explain", "global", cwd=tmp_path)
     assert explained.code == Exit.DONE
     assert "global count" in explained.out

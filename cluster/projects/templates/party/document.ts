@@ -3,7 +3,7 @@ import { anyone, datetime, document, hours, int, list, literal, maybe, principal
 import type { Ctx, Policy, Values } from "moot-client/document";
 
 const PLAYERS_MAX = 8;
-const ROUND = seconds(10);
+const ROUND = seconds(30);
 
 export const BadName = refusal("Choose a name of 1 to 16 characters.");
 export const RoomFull = refusal("This room is full.");
@@ -16,6 +16,7 @@ const Grab = record("Grab", { player: principal, snack: int });
 
 export const room = document({
   space: "template",
+  version: 1, // increase it when you change `state` after a deployment
   gate: anyone, // whoever has the room's code
   guests: true, // visitors get an identity without signing in
   deleteAfter: hours(1), // without commands or viewers

@@ -25,7 +25,7 @@ test("a snack that two players grab scores nothing", async () => {
 test("the round is scored when time is up", async () => {
   const { room, ann, ben, screen, snacks } = await playing();
   await ann.send("grab", { snack: snacks[0] });
-  await room.advance(seconds(10));
+  await room.advance(seconds(30));
   expect(screen.view.players[ann.who].score).toBe(snacks[0]);
   await expect(ben.send("grab", { snack: snacks[1] })).rejects.toMatchObject({ name: "NotNow" });
 });
@@ -43,5 +43,6 @@ test("an abandoned room is deleted", async () => {
   const { room, ann, screen } = await playing();
   await screen.close();
   await room.advance(hours(2));
+  // On a secure cluster, later visitors get UNKNOWN_DOCUMENT instead, so pages must handle both.
   await expect(ann.view()).rejects.toMatchObject({ reason: "DOCUMENT_DELETED" });
 });
