@@ -17,9 +17,9 @@ class _FreeMeter(Meter):
 
     __slots__ = ()
 
-    def begin(self, steps: int, depth: int, semantics: int = SEMANTICS) -> None:
+    def begin(self, steps: int, depth: int, semantics: int = SEMANTICS, zoned: bool = False) -> None:
         """See Meter."""
-        super().begin(_BUDGET, depth, semantics)
+        super().begin(_BUDGET, depth, semantics, zoned)
 
     def __setattr__(self, name: str, value: object) -> None:
         is_charge = name == "steps_left" and isinstance(value, int) and 0 <= value < self.steps_allowed and self.runs
