@@ -116,6 +116,6 @@ def taken_since(transport: asyncio.Transport, before: int) -> tuple[int, bool]:
     try:
         found = transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)
         taken, waiting = TCP_INFO.unpack(found)
-    except (AttributeError, OSError, struct.error):  # not Linux, or the connection has just closed
+    except (AttributeError, OSError, ValueError, struct.error):  # not Linux, or closed, for which uvloop raises ValueError
         return 0, False
     return taken, taken > before and (waiting > 0 or transport.get_write_buffer_size() > 0)

@@ -57,10 +57,12 @@ class Untaken:
             asyncio.get_running_loop().call_later(LOOK_S, self._look_again)
 
     def _look_again(self) -> None:
-        self.look()
-        self._looking = bool(self._backlogs)
-        if self._looking:
-            asyncio.get_running_loop().call_later(LOOK_S, self._look_again)
+        try:
+            self.look()
+        finally:  # otherwise one error would end the checks for good, because `count` relies on `_looking`
+            self._looking = bool(self._backlogs)
+            if self._looking:
+                asyncio.get_running_loop().call_later(LOOK_S, self._look_again)
 
     def look(self) -> None:
         """Check all backlogs for progress, and abort stalled connections if necessary. Runs every `LOOK_S`."""

@@ -36,6 +36,6 @@ def packets_of(connection: socket.socket) -> Packets | None:
         return None
     try:
         resent, sent = _INFO.unpack(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size))
-    except (OSError, struct.error):
+    except (OSError, ValueError, struct.error):  # uvloop raises ValueError for a closed socket
         return None
     return Packets(sent, resent)
