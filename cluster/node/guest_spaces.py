@@ -2,7 +2,7 @@
 
 The gateway checks this before it forwards a guest's request. Each document checks its own code too, which may be older.
 
-Invariant: a guest cannot make a node compile code that does not mention the option.
+Invariant: a guest cannot make a node compile a WebAssembly module, or Python code in which nothing resembles the option.
 """
 
 from __future__ import annotations
@@ -11,16 +11,22 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from cluster.errors import ApplyHalted, CodeMissing
+from cluster.documents.deploy.bundle import decode
+from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle
 from cluster.guests import GUESTS_SINCE_FORMAT
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
+from cluster.text_files import json_of
 
 SEARCHED_BYTES_MAX: Final = 4 * 1024 * 1024
 """After reading this much code, a search of all spaces pauses until the client retries."""
-_OPTION: Final = re.compile(rb'guests(?:\s*=|"\s*:\s*true)')
-"""Matches the option in a class definition or in a manifest, and some unrelated code."""
+_AFTER_NAME: Final = rb"\s*(?:[=#]|\\[\r\n])"
+"""A comment or a line continuation may precede an option's equals sign."""
+_OPTION: Final = re.compile(rb"guests" + _AFTER_NAME)
+"""Matches the option in a class definition, and some unrelated code."""
+_NON_ASCII_OPTION: Final = re.compile(rb"[\x80-\xff][uest]{0,5}" + _AFTER_NAME)
+"""Matches the end of any name that Python may normalize to `guests`, such as one with a ligature."""
 
 
 class GuestSpaces:
@@ -92,12 +98,19 @@ class GuestSpaces:
         return found
 
     def _examine(self, code_hash: bytes) -> bool:
-        bundle = self._bundle(code_hash)
-        if bundle is not None:
-            self._read_bytes += len(bundle)
-            if not _OPTION.search(bundle):
-                return False
+        data = self._bundle(code_hash)
         try:
+            if data is not None:
+                self._read_bytes += len(data)
+                bundle = decode(data)
+                if bundle.manifest:  # it was validated when it was deployed
+                    return json_of(dict(bundle.files)[bundle.manifest]).get("guests") is True
+                if not any(_may_have_option(source) for _, _, source in bundle.modules()):
+                    return False
             return self._programs.get(code_hash).admits_guests  # also requests a missing bundle from the peers
-        except ApplyHalted:
+        except (ApplyHalted, InvalidBundle):  # this release cannot run the code
             return False
+
+
+def _may_have_option(source: bytes) -> bool:
+    return bool(_OPTION.search(source) or (not source.isascii() and _NON_ASCII_OPTION.search(source)))
