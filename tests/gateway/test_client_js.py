@@ -559,12 +559,12 @@ def test_a_slow_answer_is_no_dead_connection_and_a_hidden_page_notices_one() -> 
 
 
 def test_a_page_asks_for_another_token_whenever_one_is_refused_or_does_not_come() -> None:
-    stands = ["reconnecting", "connected", "reconnecting", "connected"]
+    stands = ["connecting", "connected", "reconnecting", "connected"]
     assert _told("second_token.mjs") == {"stands": stands, "asked": 5}
 
 
 def test_a_page_waits_while_its_token_does_not_count_yet() -> None:
-    assert _told("late_token.mjs") == {"stands": ["reconnecting"] * 4 + ["connected"], "sent": {"by": 1}}
+    assert _told("late_token.mjs") == {"stands": ["connecting"] * 4 + ["connected"], "sent": {"by": 1}}
 
 
 def test_a_page_says_to_which_trace_a_message_belongs() -> None:

@@ -524,7 +524,7 @@ export class Client {
       else this.gateways.forget(link.url);
     }
     if (this.status === "connected") this.offlineSoon();
-    if (this.status !== "offline") this.show("reconnecting");
+    if (this.status !== "offline" && this.status !== "connecting") this.show("reconnecting");
     this.again();
   }
 
