@@ -456,7 +456,9 @@ class GetStatusResponse(_message.Message):
     RECOVERY_UNFINISHED_FIELD_NUMBER: _builtins.int
     SHARDS_RESERVED_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
-    """The cluster's ID, generated when the cluster was created."""
+    """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
+    settings have the same ID.
+    """
     node_id: _builtins.str
     """The node that served the request."""
     version: _builtins.str
