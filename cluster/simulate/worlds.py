@@ -125,8 +125,11 @@ def _field(one: bytes, other: bytes, *, is_patch: bool) -> str:
     values = [msgspec.json.decode(data or b"null") for data in (one, other)]
     path = _first_path(*values)
     if is_patch and path:
-        operation = next(patch[path[0]] for patch in values if path[0] < len(patch))
-        return "/".join([operation["path"], *map(str, path[2:])])
+        left, right = ([operation["path"] for operation in patch[path[0] :]] for patch in values)
+        # An operation that only one patch has shifts the later ones, which are not at fault.
+        is_extra_on_right = not left or (right and right.count(right[0]) > left.count(right[0]))
+        inside = path[2:] if left[:1] == right[:1] else []
+        return "/".join([(right if is_extra_on_right else left)[0], *map(str, inside)])
     return "".join(f"/{step}" for step in path)
 
 

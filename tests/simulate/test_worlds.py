@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import itertools
+import json
 from collections.abc import Callable
 
 import pytest
 
 from cluster.simulate import Inconclusive, Leak, Simulation, assert_hidden
+from cluster.simulate.worlds import _field
 from tests.simulate.teller import No, Teller
 
 ANN, BOB = "ann@acme", "bob@acme"
@@ -52,6 +54,15 @@ def test_a_length_is_found_on_every_channel(name: str) -> None:
 
     with pytest.raises(Leak, match=report):
         assert_hidden(scenario, secrets=SECRETS, viewer=BOB)
+
+
+@pytest.mark.parametrize("shared", [[], ["/deadline"], ["/deadline", "/phase"]])
+def test_an_operation_that_only_one_patch_has_is_named(shared: list[str]) -> None:
+    patches = [
+        json.dumps([{"op": "replace", "path": path, "value": 1} for path in ["/asked", *extra, *shared]]).encode()
+        for extra in ([], ["/correct"])
+    ]
+    assert _field(*patches, is_patch=True) == _field(*reversed(patches), is_patch=True) == "/correct"
 
 
 def test_what_only_others_receive_is_no_leak() -> None:
