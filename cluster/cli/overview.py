@@ -40,6 +40,8 @@ def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
         head.append(f"   archive {_archive(data['archive'])}")
     head.append(f"   {data['cluster_id'][:8]}\n", style="dim")
     parts: list[RenderableType] = [head, _nodes_table(data["nodes"])]
+    if data["routers"]:
+        parts += [Text(), routers_table(data["routers"])]
     if data["failure_domains"]:
         parts += [Text(), _domains_table(data["failure_domains"])]
     if data["findings"]:
@@ -79,6 +81,14 @@ def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
             _known(ahead_ms, _clock),
             _known(up_ms, duration),
         )
+    return shown
+
+
+def routers_table(rows: list[dict[str, Any]]) -> RenderableType:
+    """Render one row for each connected router."""
+    shown = table("router", "gateway", "release")
+    for row in rows:
+        shown.add(styled(row["name"], "bold"), row["gateway_address"], row["version"])
     return shown
 
 

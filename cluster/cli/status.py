@@ -12,7 +12,7 @@ from rich.console import RenderableType
 from rich.live import Live
 
 from cluster.cli.output import command, if_json, out, print_json, print_line, say, state, styled, table, wants_json
-from cluster.cli.overview import not_shown, overview
+from cluster.cli.overview import not_shown, overview, routers_table
 from cluster.cli.reach import Cluster, document_of, run
 from cluster.command_errors import Exit
 from cluster.local.local_cluster import LocalCluster
@@ -141,11 +141,8 @@ def nodes(
     if mixed := python_mixture(row["python_version"] for row in data["nodes"]):
         say(mixed)
     if data["routers"]:
-        routers = table("router", "gateway", "release")
-        for row in data["routers"]:
-            routers.add(styled(row["name"], "bold"), row["gateway_address"], row["version"])
         say("")
-        out.print(routers)
+        out.print(routers_table(data["routers"]))
     return Exit.DONE
 
 

@@ -37,7 +37,7 @@ from cluster.durable_files import replace_file
 from cluster.errors import ConfigurationInvalid, InvalidRequest, OperatorError, Unavailable
 from cluster.ids import NodeId
 from cluster.local.launcher import LAUNCHER, PROGRAMS, Child
-from cluster.local.ports import HOST, choose_ports, holder_of, is_free
+from cluster.local.ports import HOST, PORT_STEP, choose_ports, holder_of, is_free
 from cluster.own_folders import keep_private, private
 from cluster.shardmap.map import BOOTSTRAP_NODES_MAX
 
@@ -366,14 +366,18 @@ class LocalCluster:
             self._registry.settings["webhook_secrets"] = str(file.absolute())
             self._save()
 
-    def scale_routers(self, count: int) -> None:
-        """Set the number of routers. Surplus ones are stopped, and new ones are not started."""
+    def scale_routers(self, count: int, near: int = 0) -> None:
+        """Set the number of routers. Surplus ones are stopped, and new ones are not started.
+
+        near: the first of the preferred ports. If the nodes' ports start there, those of new routers follow them.
+        """
         with self._locked():
             self._stop(self.routers[count:])
             del self.routers[count:]
             has_http = any(node.http_port for node in self.nodes)
             for number in range(len(self.routers) + 1, count + 1):
-                client, peer, gossip, http = choose_ports(1, PORTS_PER_NODE + 1, kept=self._ports)[0]
+                first = near + PORT_STEP * len(self.servers) if near in self._ports else 0
+                client, peer, gossip, http = choose_ports(1, PORTS_PER_NODE + 1, first, kept=self._ports)[0]
                 self.routers.append(LocalNode(number, f"r{number}", client, peer, gossip, http_port=http if has_http else 0))
             self._save()
 

@@ -33,9 +33,10 @@ def choose_ports(owners: int, each: int, near: int = 0, *, kept: Iterable[int] =
     Ports are assigned in steps from `near` if all of those are free, and randomly otherwise. `kept` lists the ports of stopped
     nodes, which must be avoided.
     """
+    kept = frozenset(kept)
     if near:
         wanted = [tuple(range(near + PORT_STEP * place, near + PORT_STEP * place + each)) for place in range(owners)]
-        if all(_is_free_for_all(port) for ports in wanted for port in ports):
+        if all(port not in kept and _is_free_for_all(port) for ports in wanted for port in ports):
             return wanted
     source = random.Random()
     chosen: list[int] = []

@@ -53,6 +53,10 @@ def deploy(local: LocalCluster) -> Deploy:
     return partial(called, "deploy", "--json", MOOT_CLUSTER=str(local.folder))
 
 
+def test_status_lists_the_router(local: LocalCluster) -> None:
+    assert local.routers[0].address in called("status", cwd=local.folder, MOOT_CLUSTER=str(local.folder)).out
+
+
 def test_every_deployment_reports_the_url_at_the_router(local: LocalCluster, deploy: Deploy, tmp_path: Path) -> None:
     (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "home"\n')
     (tmp_path / "home/static").mkdir(parents=True)
