@@ -8,7 +8,10 @@ const SNACKS = ["🥦", "🥕", "🍎", "🥨", "🍿", "🍪", "🍩", "🍕", 
 export function Room({ code }: { code: string }) {
   const { room, view, error } = useRoom(code);
   const { attempt, problem } = useAttempt();
-  if (error) return <section>Room {code} is not open. <a href="/">Start another</a></section>;
+  if (error) {
+    const isMissing = error.reason === "UNKNOWN_DOCUMENT" || error.reason === "DOCUMENT_DELETED";
+    return <section><p>{isMissing ? `Room ${code} is not open.` : error.message}</p><a href="/">Start another</a></section>;
+  }
   if (!view) return null;
 
   const me = client.principal, hasJoined = me in view.players, isGrabbing = view.phase === "grabbing";
