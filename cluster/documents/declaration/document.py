@@ -19,7 +19,7 @@ from datetime import datetime, timedelta
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
-from cluster.documents.meter import METER, check_loading, check_newer
+from cluster.documents.meter import METER, charge_items, check_loading, check_newer
 from cluster.documents.runtime import WEBHOOK_PATH
 from cluster.documents.state import FieldOptions, Record, StateRoot, Window
 from cluster.documents.state.census import note_marker
@@ -248,6 +248,7 @@ class _On:
         check_newer(4)
         if not isinstance(name, str):
             raise TypeError('a webhook needs a name, as in @on.webhook("payments")')
+        charge_items(len(name))
         return self.http(WEBHOOK_PATH + name)
 
 
