@@ -83,6 +83,7 @@ def npm_in(project: Path) -> Callable[..., str]:
 
 
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test builds a page")
+@pytest.mark.extended
 def test_a_new_page_is_built_and_passes_its_test_in_a_browser(tmp_path: Path) -> None:
     project = made(tmp_path, "my_thing", Template.WEB)
     npm = npm_in(project)

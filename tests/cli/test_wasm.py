@@ -52,6 +52,7 @@ def install(monkeypatch: pytest.MonkeyPatch, *programs: str) -> None:
 
 
 @pytest.mark.parametrize("lang", list(GUESTS))
+@pytest.mark.extended
 def test_a_document_is_built_and_checked(tmp_path: Path, lang: Language) -> None:
     tally = made(tmp_path, lang)
     source = tally / f"tally{GUESTS[lang].suffix}"

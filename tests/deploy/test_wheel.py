@@ -149,6 +149,7 @@ def test_wheel_names_its_command_license_and_oldest_python(wheel: Path) -> None:
     assert read["LICENSE"] == (ROOT / "LICENSE").read_bytes()
 
 
+@pytest.mark.extended
 def test_source_distribution_can_be_worked_on(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "--directory", str(tmp_path)]
     subprocess.run(command, cwd=ROOT, check=True, capture_output=True, timeout=120)

@@ -67,6 +67,7 @@ def test_the_demo_kills_leaders_and_all_nodes_and_loses_nothing(tmp_path: Path, 
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.extended
 def test_watch_measures_deltas_and_for_how_long_each_process_waited_for_a_processor(tmp_path: Path, run: Run) -> None:
     counts = ("--viewers", "20", "--documents", "2", "--rate", "400", "--nodes", "2")
     shown = run("bench", "watch", *counts, "--seconds", "3", "--repeat", "1", "--stuck", "0")
@@ -79,6 +80,7 @@ def test_watch_measures_deltas_and_for_how_long_each_process_waited_for_a_proces
     assert nodes_below(tmp_path) == []
 
 
+@pytest.mark.extended
 def test_send_measures_the_cpu_of_every_process_in_a_plain_and_a_secure_cluster(tmp_path: Path, run: Run) -> None:
     shown = run("bench", "send", "--tls", "--levels", "16", "--seconds", "0.2", "--repeat", "1", "--documents", "8")
     assert shown.code == Exit.DONE, shown.err
@@ -104,6 +106,7 @@ def test_recover_restores_all_messages_by_replay(run: Run) -> None:
     assert 0 < found["restart_to_gateway_s"] <= found["restart_to_read_s"] <= found["restart_to_all_replicas_s"]
 
 
+@pytest.mark.extended
 def test_failover_measures_how_long_no_write_is_acknowledged_and_that_none_is_lost(tmp_path: Path, run: Run) -> None:
     arguments = ("--kills", "1", "--kinds", "kill,transfer", "--seed", "1")
     shown = run("bench", "failover", *arguments)
@@ -139,6 +142,7 @@ def test_unknown_kind_of_failover_is_refused(run: Run) -> None:
     assert (shown.code, "pause" in shown.out + shown.err) == (Exit.USAGE, True)
 
 
+@pytest.mark.extended
 def test_idle_measures_many_groups_and_a_baseline_with_few(tmp_path: Path, run: Run) -> None:
     # Few groups: the benchmark waits until every node leads as many, which takes seconds for each group.
     arguments = ("--groups", "6", "--seconds", "0.3", "--wakes", "2")
@@ -156,6 +160,7 @@ def test_idle_measures_many_groups_and_a_baseline_with_few(tmp_path: Path, run: 
     assert nodes_below(tmp_path) == []
 
 
+@pytest.mark.extended
 def test_grow_measures_the_same_active_documents_after_each_step(tmp_path: Path, run: Run) -> None:
     arguments = ("--documents", "200", "--active", "20", "--shards", "2", "--seconds", "0.3")
     shown = run("bench", "grow", *arguments)

@@ -109,6 +109,7 @@ def stored_on(live: LiveCluster, node: LocalNode) -> set[str] | None:
         database.close()
 
 
+@pytest.mark.extended
 async def test_files_leave_all_disks_an_hour_after_nothing_names_them(tmp_path: Path) -> None:
     """Here after ten seconds. What another document still names stays."""
     photo, film = content("photo", 5 * MIB), content("film", 20 * MIB)

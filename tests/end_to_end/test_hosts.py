@@ -80,6 +80,7 @@ def test_the_commands_of_the_manual_make_a_secure_cluster(machines: Hosts, tmp_p
     assert "UNAUTHENTICATED" in machines.run("laptop", command, tmp_path, stranger, Exit.REFUSED)
 
 
+@pytest.mark.extended
 def test_the_containers_find_each_other_and_know_their_health(machines: Hosts, tmp_path: Path) -> None:
     """Processes with the configuration and the environment of the containers, on hosts with their names."""
     services: dict[str, Any] = yaml.safe_load((ROOT / "deploy" / "compose.yaml").read_text())["services"]

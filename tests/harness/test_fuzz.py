@@ -49,6 +49,7 @@ def test_endless():
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_a_failure_is_reported_reproduces_and_can_be_pinned(tmp_path: Path) -> None:
     project = Project(tmp_path)
     project.write("test_planted.py", PLANTED)

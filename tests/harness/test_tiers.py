@@ -18,6 +18,10 @@ def test_plain(): pass
 @pytest.mark.slow
 def test_marked(): pass
 
+@pytest.mark.slow
+@pytest.mark.extended
+def test_extended(): pass
+
 @pytest.mark.parametrize("case", tiered("ab"))
 def test_case(case): pass
 """
@@ -37,7 +41,12 @@ def test_the_slow_directories_exist() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("tier", "tests"), [("fast", {"test_plain", "test_case[a]"}), ("slow", {"test_marked", "test_case[b]", "test_inside"})]
+    ("tier", "tests"),
+    [
+        ("fast", {"test_plain", "test_case[a]"}),
+        ("slow", {"test_marked", "test_case[b]", "test_inside"}),
+        ("extended", {"test_extended"}),
+    ],
 )
 def test_a_tier_runs_only_its_own_tests(project: Project, tier: str, tests: set[str]) -> None:
     assert project.pytest(f"--tier={tier}").returncode == pytest.ExitCode.OK

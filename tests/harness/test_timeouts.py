@@ -152,6 +152,7 @@ def wait_for_exit(pid_file: Path) -> None:
             psutil.wait_procs([process], timeout=0.05)
 
 
+@pytest.mark.extended
 def test_an_interrupted_test_fails_alone_and_shows_where_it_hung(tmp_path: Path) -> None:
     project = Project(tmp_path)
     project.write("test_hangs.py", PRELUDE + INTERRUPTIBLE)
@@ -173,6 +174,7 @@ def test_a_timeout_does_not_interrupt_pytest_itself(tmp_path: Path) -> None:
     assert project.results() == {"test_one": "", "test_two": ""}
 
 
+@pytest.mark.extended
 def test_a_new_worker_continues_after_a_test_that_cannot_be_interrupted(tmp_path: Path) -> None:
     project = Project(tmp_path)
     project.write("test_fatal.py", PRELUDE + FATAL)

@@ -1,4 +1,4 @@
-"""A pytest plugin that splits the tests into a fast and a slow tier: the marker `slow` and the option `--tier`."""
+"""A pytest plugin that splits the tests into tiers: the markers `slow` and `extended`, and the option `--tier`."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+TIERS = ("fast", "slow", "extended")
 SLOW_DIRECTORIES = (
     "tests/chaos/authored/live",
     "tests/chaos/bench",
@@ -26,11 +27,12 @@ _HIDDEN = pytest.StashKey[bool]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=("fast", "slow"), help="run only the tests of this tier (default: both)")
+    parser.addoption("--tier", choices=TIERS, help="run only the tests of this tier (default: all)")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "slow: left out of `make test`, because it is expensive or needs an external program")
+    config.addinivalue_line("markers", "extended: a slow test that does not fit into CI; `make test-extended` runs it")
 
 
 def _in_slow_directory(path: Path, config: pytest.Config) -> bool:
@@ -45,7 +47,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     match config.getoption("tier"):
         case "fast" if _in_slow_directory(collection_path, config):
             return True
-        case "slow" if collection_path.match("test_*.py") and _looks_fast(collection_path, config):
+        case "slow" | "extended" if collection_path.match("test_*.py") and _looks_fast(collection_path, config):
             return True
     return None
 
@@ -60,21 +62,22 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     slow_files = {path for path in {item.path for item in items} if _in_slow_directory(path, config)}
     marked_files = {item.path for item in items if item.get_closest_marker("slow")}
     hiding_files = {path for path in marked_files if _looks_fast(path, config)}
-    tiers: dict[str, list[pytest.Item]] = {"fast": [], "slow": []}
+    tiers: dict[str, list[pytest.Item]] = {tier: [] for tier in TIERS}
     for item in items:
         if item.path in slow_files:
             item.add_marker("slow")
         slow = item.get_closest_marker("slow") is not None
         item.stash[_HIDDEN] = hidden = slow and item.path in hiding_files
-        tiers["slow" if slow and not hidden else "fast"].append(item)
+        slow_tier = "extended" if item.get_closest_marker("extended") else "slow"
+        tiers[slow_tier if slow and not hidden else "fast"].append(item)
     if tier := config.getoption("tier"):
         items[:] = tiers.pop(tier)
-        config.hook.pytest_deselected(items=tiers.popitem()[1])
+        config.hook.pytest_deselected(items=[item for others in tiers.values() for item in others])
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config) -> None:
     tier = config.getoption("tier")
     if tier and exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
-        terminalreporter.write_line(f"No selected test is in the {tier} tier. `make test-all ARGS=...` runs both.", yellow=True)
+        terminalreporter.write_line(f"No selected test is in the {tier} tier. `make test-all ARGS=...` runs all.", yellow=True)
     elif tier == "fast":
-        terminalreporter.write_line("This was the fast tier. `make test-slow` runs the other tests.")
+        terminalreporter.write_line("This was the fast tier. `make test-all` also runs the other tests.")

@@ -119,6 +119,7 @@ def test_a_rule_ends_when_the_program_of_its_actor_restarts_during_an_http_reque
     assert outcome.marks[f"{ENDED}POST /sign unknown"]
 
 
+@pytest.mark.extended
 def test_actors_know_what_time_it_is_for_the_document() -> None:
     class Punctual(planted.Listeners):
         lasts = timedelta(minutes=1)
@@ -134,6 +135,7 @@ def test_actors_know_what_time_it_is_for_the_document() -> None:
     assert run_seed(declaration, 1) is None
 
 
+@pytest.mark.extended
 def test_a_game_of_timed_turns_reaches_its_end() -> None:
     class Game(Chaos[planted_documents.Turns]):
         lasts = timedelta(minutes=10)
@@ -159,6 +161,7 @@ def moot(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=HERE, env=given, capture_output=True, text=True, timeout=100, check=False)
 
 
+@pytest.mark.extended
 def test_the_command_tells_what_happened_the_state_and_how_to_see_it_again() -> None:
     done = moot("planted.py::ChattyPlayers", "--seed", "2", "--jobs", "1")
     assert done.returncode == 1, done.stderr

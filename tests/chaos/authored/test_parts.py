@@ -33,6 +33,7 @@ def test_a_part_has_the_same_name_however_many_others_are_left_out() -> None:
         parts.only(whole, ["s999"])
 
 
+@pytest.mark.extended
 def test_a_failing_run_is_reduced_to_few_steps_and_its_names_repeat_it() -> None:
     whole = drawn(ChattyPlayers)
     small = Shrinker(whole, runs_max=60).shrink()

@@ -334,6 +334,7 @@ class Sale(Chaos[Shop]):
 
 
 @pytest.mark.parametrize("runner", [single_node.run, run_seed])
+@pytest.mark.extended
 def test_a_worker_knows_the_question_and_may_say_that_there_is_no_answer(
     runner: Callable[..., single_node.Failure | None],
 ) -> None:

@@ -94,6 +94,7 @@ class Sale(Chaos[Shop]):
 
 
 @RUNNERS
+@pytest.mark.extended
 def test_functions_are_tried_again_and_undo_what_did_not_count(runner: Runner) -> None:
     assert runner(read_declaration(Sale), 1) is None
 
@@ -103,6 +104,7 @@ def without_undo() -> Function[..., Any]:
 
 
 @RUNNERS
+@pytest.mark.extended
 def test_a_worker_that_undoes_nothing_is_found_and_the_seed_repeats(runner: Runner) -> None:
     class Careless(Sale):
         workers = (without_undo(), pack)

@@ -269,6 +269,7 @@ def test_a_peer_that_cannot_be_had_is_in_the_table_with_the_reason(path: Path, t
 
 
 @pytest.mark.skipif(not installed(), reason="no peer is installed: etcd, redis-server, nats-server, or those of npm")
+@pytest.mark.extended
 def test_one_round_with_every_installed_peer(tmp_path: Path) -> None:
     ways = ["moot1-session", "moot1-grpc", *installed()]
     short = "--rounds", "1", "--seconds", "0.2", "--levels", f"{CLICKS},16"

@@ -187,6 +187,7 @@ def test_a_missing_program_is_named(present: str, why: str, tmp_path: Path, monk
 
 
 @needs_node
+@pytest.mark.extended
 def test_one_short_round_on_a_real_node(tmp_path: Path) -> None:
     short = "--rounds=1", "--rooms=2", "--rates=50", "--seconds=0.2"
     shown = called("bench", "rooms", "--systems=moot1", *short, "--folder=.", "--json", cwd=tmp_path)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from chaos.bench.strangers import GROWTH_MIB_MAX, KINDS, OVER_HTTP1, bench_strangers
 
 
+@pytest.mark.extended
 async def test_strangers_cost_little_and_no_visitor_an_answer(tmp_path: Path) -> None:
     kinds = (await bench_strangers(tmp_path, lambda text: None, seconds=0.7))["kinds"]
     assert list(kinds) == [*KINDS, *OVER_HTTP1]

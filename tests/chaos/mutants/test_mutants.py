@@ -184,6 +184,7 @@ def test_results_come_in_the_order_of_the_names(monkeypatch: pytest.MonkeyPatch)
     assert [one.name for one in reported] == names[::-1]
 
 
+@pytest.mark.extended
 def test_the_command_fails_when_one_is_missed(tmp_path: Path) -> None:
     """This bug needs dozens of seeds, and the hunt may run one. It runs in a process of its own."""
     options = ("--only", "completion_of_a_replaced_write_counts", "--first", "3", "--seeds-max", "1")

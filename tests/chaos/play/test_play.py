@@ -76,6 +76,7 @@ def running_play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+@pytest.mark.extended
 async def test_everybody_goes_on_when_the_leader_is_killed(url: str, tmp_path: Path) -> None:
     async with browsing(url, tmp_path, ready="document.querySelector('#door').open") as ann:
         tabs = ann, await ann.another(url)

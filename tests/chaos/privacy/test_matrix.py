@@ -27,6 +27,7 @@ def test_all_pairs_keep_their_secrets() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [mutant.name for mutant in MUTANTS])
+@pytest.mark.extended
 def test_a_planted_leak_is_found_in_a_case_that_passes_without_it(name: str) -> None:
     assert hunt(name).caught
 

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("story", share(Story, 1), ids=lambda story: story.value)
+@pytest.mark.extended
 def test_every_story_ends_well_whatever_fails_beside_it(story: Story) -> None:
     """`make fuzz` varies the seed and the story. Some of the ordinary seeds have a story too."""
     seed = first_seed()
@@ -34,6 +35,7 @@ def rolled() -> Outcome:
     return run(scenario_of(Story.ROLL, SMALL, with_faults=False))
 
 
+@pytest.mark.extended
 def test_writes_hardly_wait_for_a_rolling_restart(rolled: Outcome) -> None:
     """A node transfers leadership before it stops, and the next one waits until all are healthy. Elections take longer."""
     assert not rolled.failed
@@ -50,6 +52,7 @@ def test_the_story_unwell_fails_if_a_node_is_frozen_for_so_long_that_it_is_repla
     assert "everybody is well, and" in outcome.violation
 
 
+@pytest.mark.extended
 def test_a_seed_with_a_story_is_the_same_run_every_time(rolled: Outcome) -> None:
     assert run(scenario_of(Story.ROLL, SMALL, with_faults=False)).trace == rolled.trace
 

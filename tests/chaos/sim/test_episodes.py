@@ -150,6 +150,7 @@ def test_a_child_returns_to_a_shard_map_that_lost_it_while_its_replica_was_reope
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", PLANTED)
+@pytest.mark.extended
 def test_the_intended_checker_finds_a_planted_bug(name):
     """The previous test runs the same scenario without the bug."""
     mutant = BUGS[name]

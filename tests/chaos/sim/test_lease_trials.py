@@ -48,12 +48,14 @@ def test_a_leader_that_becomes_deaf_has_just_transferred_its_leadership() -> Non
             assert any(0 < fault.start_ms - at_ms <= 25 for at_ms in handed_ms)
 
 
+@pytest.mark.extended
 def test_a_new_seed_about_leases_passes() -> None:
     for scenario in about_leases(1):
         outcome = run(scenario)
         assert not outcome.failed, f"seed {scenario.seed}: {outcome.violation}"
 
 
+@pytest.mark.extended
 def test_seeds_about_leases_have_every_kind_of_leader_fault() -> None:
     """A few seeds together have each kind of fault. They need hardly any clients for that."""
     met: set[str] = set()

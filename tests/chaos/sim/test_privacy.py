@@ -79,6 +79,7 @@ def test_random_faults_cause_no_leak():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", share(FOUND_AT, 2))
+@pytest.mark.extended
 def test_a_planted_leak_is_found(name):
     seed, action = FOUND_AT[name]
     with MUTANTS[name].planted():

@@ -223,6 +223,7 @@ def thorough() -> Swept:
     return Swept(totals, {outcome.seed: outcome for outcome in outcomes})
 
 
+@pytest.mark.extended
 def test_a_few_seeds_go_through_everything(thorough: Swept) -> None:
     """When scenarios are drawn in another way, other seeds must be chosen."""
     assert set(thorough.totals.marks) >= RARE
@@ -244,6 +245,7 @@ def replayed(request: pytest.FixtureRequest) -> Iterator[Callable[[int], Outcome
 
 
 @pytest.mark.parametrize("seed", share([*reversed(FOUND_BUGS)], KEPT_SEEDS), ids=str)
+@pytest.mark.extended
 def test_seeds_that_found_bugs_pass(seed: int, replayed: Callable[[int], Outcome]) -> None:
     outcome = replayed(seed)
     assert not outcome.failed, f"{FOUND_BUGS[seed]}\n" + "\n".join(failure_lines(outcome))
@@ -260,6 +262,7 @@ def test_the_same_seed_is_the_same_run(thorough: Swept) -> None:
     assert other.stdout.strip() == str(own)
 
 
+@pytest.mark.extended
 def test_a_fault_that_is_taken_away_leaves_the_others_as_they_were(thorough: Swept) -> None:
     """Or shrinking would look at another story every time."""
     scenario = draw(THOROUGH_SEEDS[-1])

@@ -59,6 +59,7 @@ def test_outcomes_do_not_depend_on_the_hash_seed_or_the_interpreters_limits(here
 
 
 @pytest.mark.parametrize("version", share(OTHERS[::-1], 1))
+@pytest.mark.extended
 def test_outcomes_are_equal_under_another_python(here: list[str], version: str) -> None:
     assert worded_alike(outcomes(SCRIPT, interpreter(version))) == worded_alike(here)
 

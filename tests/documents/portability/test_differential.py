@@ -72,7 +72,7 @@ def differences(ours, theirs, *ignored):
     return [line for line in found if not any(pattern.search(line) for pattern in ignored)][:20]
 
 
-@pytest.mark.parametrize("version", share(OTHERS[::-1], 2))
+@pytest.mark.parametrize("version", share(OTHERS[::-1], 1))
 def test_new_code_has_the_same_outcomes_under_another_python(outcomes, version):
     ours, theirs = (outcomes(each, FORMAT, first_seed()) for each in (OWN, version))
     assert differences(ours, theirs) == []
@@ -87,6 +87,7 @@ def test_released_code_has_the_outcomes_of_its_release(outcomes, request):
     assert differences(today, then, NEVER_STABLE) == []
 
 
+@pytest.mark.extended
 def test_released_code_on_python_3_14_has_the_outcomes_of_an_earlier_python(outcomes):
     oldest, before, newest = (outcomes(version, RELEASED_FORMAT, 1) for version in ("3.11", "3.13", "3.14"))
     assert differences(oldest, before, NEVER_STABLE), "the probes find what differed between the Pythons of that release"

@@ -45,6 +45,7 @@ class Visitors(Chaos[Lobby]):
             assert actor.view is None or actor.who in lobby.connections.values()
 
 
+@pytest.mark.extended
 async def test_a_bug_that_shows_when_nodes_die_is_found_and_its_corrected_twin_is_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
