@@ -488,12 +488,12 @@ class RocksEngine:
             return
         if self._shrink_due_ms is None:
             self._shrink_due_ms = now_ms + SHRINK_PAUSE_MS
-        if ranges := {family: erased.ranges.copy() for family, erased in self._erased.items() if erased.ranges}:
-            self._scrub_due_ms = now_ms + SCRUB_PAUSE_MS
-            self._in_background(partial(self._scrub, ranges))
-        elif now_ms >= self._shrink_due_ms:
+        if now_ms >= self._shrink_due_ms:  # first, because there may always be ranges to scrub
             self._shrink_due_ms = now_ms + SHRINK_PAUSE_MS
             self._in_background(self._shrink)
+        elif ranges := {family: erased.ranges.copy() for family, erased in self._erased.items() if erased.ranges}:
+            self._scrub_due_ms = now_ms + SCRUB_PAUSE_MS
+            self._in_background(partial(self._scrub, ranges))
 
     @property
     def _may_compact(self) -> bool:

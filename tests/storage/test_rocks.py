@@ -237,6 +237,7 @@ class TestScrub:
         self.look(engine, 0.0)
         for hours, batch in enumerate((puts, deletion), 1):
             engine.write(batch)
+            engine.scrub_later(Family.HISTORY, b"a", b"b")  # a pending scrub must not postpone it
             self.look(engine, hours * SHRINK_PAUSE_MS)
         assert engine.get(Family.RECORDS, b"kept") == b"value"
         engine.close()
