@@ -92,7 +92,6 @@ class ShardReport:
     """
 
     status: ConfigurationStatus
-    reported_ms: float
     held: str = ""
     weight: Weight | None = None
     place: Place = field(init=False)

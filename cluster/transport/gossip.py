@@ -83,9 +83,7 @@ class GossipCounters:
     datagrams_sent: int = 0
     bytes_sent: int = 0
     datagrams_received: int = 0
-    bytes_received: int = 0
     datagrams_unsent: int = 0
-    streams_failed: int = 0
     streams_refused: int = 0
 
 
@@ -263,7 +261,6 @@ class GossipTransport:
 
     def on_datagram(self, source: Endpoint, data: bytes) -> None:
         self.counters.datagrams_received += 1
-        self.counters.bytes_received += len(data)
         opened = self._opened(data, source)
         if opened is not None:
             self.step(Datagram(source, opened))
@@ -313,7 +310,6 @@ class GossipTransport:
         if data:
             self.step(StreamReplied(request.request, data))
         else:
-            self.counters.streams_failed += 1
             self.step(StreamFailed(request.request))
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -72,8 +72,6 @@ class PeerCounters:
 
     frames_sent: int = 0
     bytes_sent: int = 0
-    frames_received: int = 0
-    bytes_received: int = 0
     dropped_not_connected: int = 0
     dropped_over_bound: int = 0
     refusals: dict[Refusal, int] = field(default_factory=dict)

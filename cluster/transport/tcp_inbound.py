@@ -232,9 +232,6 @@ class Inbound(asyncio.Protocol):
         frames = self._decoder.feed(data)
         node = self._node
         if node is not None:
-            counters = self._local.counters
-            counters.frames_received += len(frames)
-            counters.bytes_received += len(data)
             lane, deliver = self._lane, self._deliver
             for frame in frames:
                 deliver(node, lane, frame)

@@ -146,7 +146,7 @@ class Executor:
         reports: dict[ShardId, ShardReport | None] = {}
         for shard in self.shards.values():
             known = shard.leader is not None and shard.id not in self.silent
-            reports[shard.id] = ShardReport(shard.status(), self.now_ms, shard.held, shard.weight) if known else None
+            reports[shard.id] = ShardReport(shard.status(), shard.held, shard.weight) if known else None
         unheard = {
             node: {other: view.since_ms for other, view in self.nodes.items() if view.liveness.away}
             for node in self.nodes

@@ -56,7 +56,6 @@ class _Told:
 
     node: NodeId
     state: ShardState
-    at_ms: float
     report: ShardReport | None = None
 
 
@@ -133,7 +132,7 @@ class ControllerRunner:
             # Accept shards that are not in the map yet. They were just split off, and will not be reported again.
             if state.term >= self._terms.get(state.shard, 0) and state.shard <= SHARD_ID_MAX:
                 self._terms[state.shard] = state.term
-                self._shards[state.shard] = _Told(node, state, now_ms)
+                self._shards[state.shard] = _Told(node, state)
 
     def _forget(self, shard: ShardId, node: NodeId) -> None:
         told = self._shards.get(shard)
@@ -261,7 +260,7 @@ def _report_on(shard: Shard, told: _Told | None) -> ShardReport | None:
         return None
     if told.report is None:
         state = told.state
-        told.report = ShardReport(_status(told.node, state), told.at_ms, state.held, state.weight)
+        told.report = ShardReport(_status(told.node, state), state.held, state.weight)
     report = told.report
     return replace(report, weight=None) if report.weight is not None and report.weight.end != shard.end else report
 
