@@ -13,11 +13,9 @@ from cluster.cli.output import command, if_json, out, say, table
 from cluster.cli.reach import Cluster, Who, document_of, run
 from cluster.command_errors import Exit
 from cluster.documents.handlers.flow_status import FlowStatus, flows_in
-from cluster.errors import UnknownDocument
 from cluster.ids import DocumentId, Position
 from cluster.overview.calls import Place
-from cluster.overview.history import holder_of
-from cluster.shard.model.document import decode_record
+from cluster.overview.history import current_record, holder_of
 
 
 @command
@@ -65,10 +63,7 @@ def _row(each: FlowStatus) -> dict[str, Any]:
 async def _flows_of(places: Sequence[Place], document: DocumentId) -> list[FlowStatus]:
     """Fetch the flows of a document. Raises UnknownDocument."""
     ask = await holder_of(places, document)
-    found = await ask("InspectDocument", document={"space": document.space, "key": document.key}, with_record=True)
-    record = decode_record(found.record)
-    if not record.alive:
-        raise UnknownDocument(f"{document} does not exist")
+    record = await current_record(ask, document)
     return flows_in(record.state)
 
 

@@ -20,16 +20,15 @@ from cluster.cli.reach import Cluster, Who, document_of, run
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.state.patch import same
-from cluster.errors import ClusterError, UnknownDocument
+from cluster.errors import ClusterError
 from cluster.ids import DocumentId, Position, Principal
 from cluster.local.connections import principal_of
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
-from cluster.overview.history import exported_history, holder_of
+from cluster.overview.history import current_record, exported_history, holder_of
 from cluster.overview.words import counted
 from cluster.replay.timeline import at as position_at
 from cluster.replay.timeline import repaired
-from cluster.shard.model.document import decode_record
 from cluster.text_files import json_of
 
 Patch = list[dict[str, Any]]
@@ -150,10 +149,7 @@ async def _changes_to(model: DocumentId | Position, places: Sequence[Place], tar
 async def _state(places: Sequence[Place], document: DocumentId) -> tuple[Position, dict[str, Any]]:
     """Return the position and all declared fields of a document, including private ones. Raises UnknownDocument."""
     ask = await holder_of(places, document)
-    found = await ask("InspectDocument", document={"space": document.space, "key": document.key}, with_record=True)
-    record = decode_record(found.record)
-    if not record.alive:
-        raise UnknownDocument(f"{document} does not exist")
+    record = await current_record(ask, document)
     program = BundleLoader().load((await ask("GetBundle", code_hash=record.code_hash)).bundle)
     return Position(record.epoch, record.index), _declared(program.load(document, record.state).state())
 

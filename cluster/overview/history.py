@@ -18,7 +18,7 @@ from cluster.overview.gateways import gateways
 from cluster.overview.next_steps import Unreached
 from cluster.replay.audit import BY_HAND, reason_of
 from cluster.replay.file import CODE_BRINGING, abort_of_row, command_row, export_of
-from cluster.shard.model.document import decode_record
+from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.v1 import admin_pb2
 
@@ -59,6 +59,15 @@ async def holder_among(places: Mapping[str, Place], target: DocumentId) -> Ask:
             await ask_one(places[node], "GetStatus")
             return functools.partial(ask_one, places[node], timeout_s=CALL_TIMEOUT_S)
     raise Unreached(f"no node with a replica of {target} responded; tried {', '.join(holders)}", "moot status")
+
+
+async def current_record(ask: Ask, target: DocumentId) -> DocumentCheckpoint:
+    """Fetch the current record of a document. Raises UnknownDocument, also if the document was deleted."""
+    found = await ask("InspectDocument", document={"space": target.space, "key": target.key}, with_record=True)
+    record = decode_record(found.record)
+    if not record.alive:
+        raise UnknownDocument(f"{target} does not exist")
+    return record
 
 
 async def read_history(
