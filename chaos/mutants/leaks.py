@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from chaos.mutants.documents import hidden_fields_shown, viewers_share_a_view
 from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.privacy import rights_assumed_on_resume
 from chaos.mutants.reach import Reach
 from chaos.sim.batch import PRIVACY
 from cluster.documents.runtime import Emission
@@ -15,7 +16,7 @@ from cluster.documents.views.evaluator import Evaluator
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.reads import fanout
-from cluster.shard.reads.viewers import Sight, Viewer
+from cluster.shard.reads.viewers import Sight
 from cluster.shard.reads.watched import WatchedDocument
 
 MUTANTS, mutant = collector()
@@ -71,11 +72,7 @@ def events_pass_a_closed_gate(patch: Patch) -> None:
 
 @mutant("a viewer who resumes is assumed to have had its present class at its old position", TWO_WORLDS)
 def class_assumed_on_resume(patch: Patch) -> None:
-    def add(watched: WatchedDocument, viewer: Viewer) -> None:
-        viewer.held = viewer.sight
-        original(watched, viewer)
-
-    original = patch.set(WatchedDocument, "add", add)
+    rights_assumed_on_resume(patch)
 
 
 @mutant("a viewer keeps its class when a command changes its rights", TWO_WORLDS)

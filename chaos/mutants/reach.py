@@ -179,7 +179,7 @@ UPLOADS = Reach("uploads", lambda scenario: scenario.uploads)
 ARCHIVED_UPLOADS = Reach("uploads, archives", lambda scenario: scenario.uploads and scenario.archive is not None)
 RESTORED_UPLOADS = Reach(
     "uploads, restores",
-    lambda scenario: scenario.uploads and scenario.archive is not None and scenario.archive.restored,
+    lambda scenario: scenario.uploads and scenario.restored,
 )
 UPGRADES = Reach("new code", lambda scenario: bool(scenario.upgrades_ms))
 ROLLOUTS = Reach("rollouts", lambda scenario: bool(scenario.rollouts))
@@ -196,9 +196,7 @@ SPLITS_WITH_WHOLE_HISTORY = Reach(
 ARCHIVES = Reach("archives", lambda scenario: scenario.archive is not None)
 ARCHIVES_AND_MOVES = Reach("archives, moves", lambda scenario: ARCHIVES.reaches(scenario) and MOVES.reaches(scenario))
 ARCHIVES_AND_CLOCKS = Reach("archives, alarms", lambda scenario: ARCHIVES.reaches(scenario) and CLOCKS.reaches(scenario))
-RESTORED_CLOCKS = Reach(
-    "restores, alarms", lambda scenario: CLOCKS.reaches(scenario) and scenario.archive is not None and scenario.archive.restored
-)
+RESTORED_CLOCKS = Reach("restores, alarms", lambda scenario: CLOCKS.reaches(scenario) and scenario.restored)
 OUTLIVED_ARCHIVES = Reach(
     "archives, recovered shards", lambda scenario: scenario.archive is not None and scenario.archive.recovers
 )
@@ -221,7 +219,7 @@ GUESTS = Reach("guests", has_guests)
 WEBHOOKS = Reach("webhooks", has_webhooks)
 RESTORED_ERASURES = Reach(
     "erasures, restores",
-    lambda scenario: scenario.erasures and scenario.archive is not None and scenario.archive.restored,
+    lambda scenario: scenario.erasures and scenario.restored,
 )
 ONE_DIVERGES = Reach("one node diverges", lambda scenario: any(map(_diverges_alone, scenario.faults)))
 THAWS = Reach("thaws", lambda scenario: scenario.thaws and any(map(_diverges_everywhere, scenario.faults)))

@@ -31,8 +31,7 @@ VIEWER: Final = 900
 
 def has_endings(scenario: Scenario) -> bool:
     """Whether a run has this phase."""
-    restored = scenario.archive is not None and scenario.archive.restored
-    return scenario.erasures and not restored and Streams(scenario.seed).named("endings/whether").random() < SHARE
+    return scenario.erasures and not scenario.restored and Streams(scenario.seed).named("endings/whether").random() < SHARE
 
 
 class _Viewer(SessionClient):

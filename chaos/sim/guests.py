@@ -11,7 +11,7 @@ import msgspec
 from chaos.checkers.guests import check_admission, check_points
 from chaos.sim.clients import UnaryCall
 from chaos.sim.final_phase import FinalPhase
-from chaos.sim.purges import has_purges
+from chaos.sim.purges import allows_extra_phase
 from chaos.sim.randomness import Streams
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.runtime import ADOPT_CHANNEL
@@ -33,9 +33,7 @@ TOKENS: Final = tuple(f"{GUEST_TOKEN}{number:064x}" for number in range(2))
 
 def has_guests(scenario: Scenario) -> bool:
     """Whether a run ends with this phase."""
-    restored = scenario.archive is not None and scenario.archive.restored
-    is_free = not restored and not has_purges(scenario) and scenario.authored is None
-    return is_free and Streams(scenario.seed).named("guests/whether").random() < SHARE
+    return allows_extra_phase(scenario) and Streams(scenario.seed).named("guests/whether").random() < SHARE
 
 
 class Guests(FinalPhase):

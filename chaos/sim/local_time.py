@@ -11,7 +11,7 @@ import msgspec
 
 from chaos.checkers.local_time import NIGHTS, has_fired
 from chaos.sim.final_phase import FinalPhase
-from chaos.sim.purges import has_purges
+from chaos.sim.purges import allows_extra_phase
 from chaos.sim.randomness import Streams
 from cluster.session.operations import Kind
 
@@ -26,9 +26,7 @@ HALF_HOUR: Final = timedelta(minutes=30)
 
 def has_local_time(scenario: Scenario) -> bool:
     """Whether a run ends with this phase."""
-    restored = scenario.archive is not None and scenario.archive.restored
-    is_free = not restored and not has_purges(scenario) and scenario.authored is None
-    return is_free and Streams(scenario.seed).named("local time/whether").random() < SHARE
+    return allows_extra_phase(scenario) and Streams(scenario.seed).named("local time/whether").random() < SHARE
 
 
 class LocalTime(FinalPhase):

@@ -28,8 +28,12 @@ KEPT_MS: Final = 3_000.0
 
 def has_purges(scenario: Scenario) -> bool:
     """Whether a run ends with this phase."""
-    restored = scenario.archive is not None and scenario.archive.restored
-    return scenario.erasures and not restored and Streams(scenario.seed).named("purges/whether").random() < SHARE
+    return scenario.erasures and not scenario.restored and Streams(scenario.seed).named("purges/whether").random() < SHARE
+
+
+def allows_extra_phase(scenario: Scenario) -> bool:
+    """Whether a run may get another final phase: it ends with neither a restore nor a purge, and tests no author's code."""
+    return not scenario.restored and not has_purges(scenario) and scenario.authored is None
 
 
 class Purges(FinalPhase):

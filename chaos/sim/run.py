@@ -293,7 +293,7 @@ def _run_phases(world: World) -> float:
     world.authored.settled()
     for observer in world.observers[Observer.finished]:
         observer.finished()
-    if scenario.archive is not None and scenario.archive.restored:
+    if scenario.restored:
         restore_archive(world)
     if has_endings(scenario):
         Endings(world).run()

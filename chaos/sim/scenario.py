@@ -288,6 +288,11 @@ class Scenario:
         return source.rules if source is not None else None
 
     @property
+    def restored(self) -> bool:
+        """Whether the run restores the cluster from its archive after convergence."""
+        return self.archive is not None and self.archive.restored
+
+    @property
     def lasts_ms(self) -> float:
         """The duration of faults and client operations."""
         if self.large is not None:

@@ -15,7 +15,7 @@ from chaos.checkers.violation import Violation
 from chaos.checkers.webhooks import check_deliveries
 from chaos.sim.clients import UnaryCall
 from chaos.sim.documents import payee
-from chaos.sim.purges import has_purges
+from chaos.sim.purges import allows_extra_phase
 from chaos.sim.randomness import Streams
 from cluster.documents.deploy.bundle import from_path
 from cluster.documents.http.requests import Request
@@ -38,9 +38,7 @@ WITHIN_MS: Final = 60_000.0
 
 def has_webhooks(scenario: Scenario) -> bool:
     """Whether a run ends with this phase."""
-    restored = scenario.archive is not None and scenario.archive.restored
-    is_free = not restored and not has_purges(scenario) and scenario.authored is None
-    return is_free and Streams(scenario.seed).named("webhooks/whether").random() < SHARE
+    return allows_extra_phase(scenario) and Streams(scenario.seed).named("webhooks/whether").random() < SHARE
 
 
 class Webhooks:
