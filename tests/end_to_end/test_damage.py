@@ -18,6 +18,7 @@ from cluster.local.launcher import Launcher
 from cluster.local.local_cluster import LocalNode
 from cluster.session.client_events import Settings
 from tests.end_to_end.clusters import kept_running
+from tests.preloading import preload_library
 
 PATIENT = Settings(operation_timeout_ms=60_000)
 SHARDS = 2
@@ -223,14 +224,7 @@ int fsync(int descriptor) {
 @pytest.fixture(scope="module")
 def hanging_disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A library for LD_PRELOAD that lets syncs of a write-ahead log wait while there is a file HANG in its folder."""
-    compiler = shutil.which("cc") or shutil.which("gcc")
-    if compiler is None or not sys.platform.startswith("linux"):
-        pytest.skip("needs Linux and a C compiler, to replace fsync")
-    source = tmp_path_factory.mktemp("hang") / "hang.c"
-    source.write_text(HANG)
-    library = source.with_suffix(".so")
-    subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True, timeout=60)
-    return library
+    return preload_library(tmp_path_factory.mktemp("hang"), HANG)
 
 
 @pytest.mark.parametrize("fsync_mode", ["thread", "inline"])

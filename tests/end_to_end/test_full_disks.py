@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,7 +11,7 @@ import pytest
 
 from chaos.live.full_disks import fill_disks
 from chaos.live.processes import LiveCluster, until
-from chaos.live.small_disks import SmallDisk
+from chaos.live.small_disks import SmallDisk, small_disks
 from cluster.command_errors import CommandFailed, Exit
 from cluster.local.examples import example
 from cluster.session.client_events import Settings
@@ -26,42 +25,22 @@ PATIENT = Settings(operation_timeout_ms=120_000)
 
 
 @pytest.fixture
-def small_disks(folder: Path) -> Iterator[LiveCluster]:
-    """A cluster that is not started, with a disk of its own for each node."""
-    live = LiveCluster(folder, shards=2, settings={"disk_free_bytes_min": 32 * MIB})
-    mounted: list[Path] = []
+def live(folder: Path) -> LiveCluster:
+    """A cluster that is not started."""
+    return LiveCluster(folder, shards=2, settings={"disk_free_bytes_min": 32 * MIB})
+
+
+@pytest.fixture
+def disks(live: LiveCluster) -> Iterator[list[SmallDisk]]:
+    """A separate disk for each node."""
     try:
-        for node in live.nodes:
-            disk = live.local.data_path(node)
-            disk.mkdir()
-            made = subprocess.run(
-                ["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "moot-test", disk],
-                capture_output=True,
-                text=True,
-                check=False,
-            )
-            if made.returncode:
-                pytest.skip(f"needs the right to mount a small disk: {made.stderr.strip()}")
-            mounted.append(disk)
-        yield live
-    finally:
-        for disk in mounted:
-            subprocess.run(["umount", disk], check=True)
+        with small_disks(live, DISK_MIB * MIB) as mounted:
+            yield mounted
+    except CommandFailed as refused:  # only from mounting: pytest does not throw a test's errors into its fixtures
+        pytest.skip(str(refused))
 
 
-def fill(disk: Path) -> None:
-    """Write what another program might, until nothing fits any more."""
-    with (disk / "other").open("ab", buffering=0) as file:
-        try:
-            while True:
-                file.write(bytes(4096))
-        except OSError:
-            return
-
-
-async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(small_disks: LiveCluster) -> None:
-    live, disks = small_disks, [small_disks.local.data_path(node) for node in small_disks.nodes]
-
+async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(live: LiveCluster, disks: list[SmallDisk]) -> None:
     async def all_take_no_commands() -> bool:
         said = (await run_moot(live, "status")).json
         return sum(
@@ -69,7 +48,7 @@ async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(small_dis
         ) == len(disks)
 
     async def have_reserves() -> bool:
-        return all((disk / "store" / RESERVE_FILE).exists() for disk in disks)
+        return all((disk.path / "store" / RESERVE_FILE).exists() for disk in disks)
 
     async def all_wait_for_room() -> bool:
         return all("will restart when space is available" in live.local.log_path(node).read_text() for node in live.nodes)
@@ -83,13 +62,13 @@ async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(small_dis
         assert (await client.send("counter", "a", "add", {"amount": 1})).value == 1
         await until(have_reserves, "all nodes have a reserve")
         for disk in disks:
-            SmallDisk(disk, DISK_MIB * MIB).leave(MIB)  # for votes: there may be an election at any moment
+            disk.leave(MIB)  # for votes: there may be an election at any moment
         await until(all_take_no_commands, "all disks are full")
         refused = asyncio.ensure_future(client.send("counter", "a", "add", {"amount": 1}))
         await check_total(1)
         assert await have_reserves(), "nothing needs them yet"
         for disk in disks:
-            fill(disk)
+            disk.fill()
         await check_total(1)
 
         await live.kill_all()
@@ -98,13 +77,13 @@ async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(small_dis
 
         await live.kill_all()
         for disk in disks:
-            (disk / "store" / RESERVE_FILE).unlink(missing_ok=True)
-            fill(disk)  # nothing can start now
+            (disk.path / "store" / RESERVE_FILE).unlink(missing_ok=True)
+            disk.fill()  # nothing can start now
         live.start_all()
         await until(all_wait_for_room, "all nodes wait")
         assert not refused.done()
         for disk in disks:
-            (disk / "other").unlink()
+            disk.empty()
         assert (await refused).value == 2
         await until(have_reserves, "the reserves are made anew")
         await live.healthy()

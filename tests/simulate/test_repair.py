@@ -5,17 +5,17 @@ from __future__ import annotations
 import base64
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+from cluster.cli.space_check import _past
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Code
 from cluster.errors import DocumentDeleted, DocumentFrozen, InvalidPatch, InvalidRequest, PositionMoved, UnknownDocument
 from cluster.examples.chat import Room
 from cluster.ids import DocumentId, Position, Principal
 from cluster.replay.audit import audit
-from cluster.replay.shadow import Past, shadow
+from cluster.replay.shadow import shadow
 from cluster.replay.timeline import at, causes, repaired, shown
 from cluster.replay.verify import replay
 from cluster.session.operations import Kind
@@ -177,24 +177,8 @@ def test_shadow_replay_repairs_on_both_sides(room: Simulation) -> None:
     programs = {
         bytes.fromhex(name): BundleLoader().load(base64.b64decode(encoded)) for name, encoded in history["bundles"].items()
     }
+    assert {row["code"] for row in history["commands"]} == {Code.OK.name}
     past = [_past(row) for row in history["commands"]]
     (program,) = programs.values()
     found = shadow(DOCUMENT, past, programs, program)
     assert (found.commands, found.differences) == (3, [])
-
-
-def _past(row: dict[str, Any]) -> Past:
-    place = row["position"]
-    assert row["code"] == Code.OK.name
-    return Past(
-        row["kind"],
-        row["channel"],
-        row["payload"].encode(),
-        Principal.parse(row["sender"]),
-        row["time_ms"],
-        bytes.fromhex(row["seed"]),
-        place["epoch"],
-        place["index"],
-        row["code"],
-        bytes.fromhex(row["code_hash"]),
-    )

@@ -6,7 +6,6 @@ import contextlib
 import errno
 import hashlib
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -30,6 +29,7 @@ from cluster.storage.records import NOT_WAITING, RecordStore, Waiting
 from cluster.storage.reserve import RESERVE_FILE, Reserve
 from cluster.storage.rocks import SCRUB_PAUSE_MS, SHRINK_PAUSE_MS, RocksEngine, RocksSettings, _typed
 from tests.gateway.serving import eventually
+from tests.preloading import preload_library
 
 LAST = b"\xff" * 16
 SHARD = ShardId(5)
@@ -338,14 +338,7 @@ engine.sync()
 
 @pytest.fixture(scope="module")
 def shim(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    compiler = shutil.which("cc") or shutil.which("gcc")
-    if compiler is None or not sys.platform.startswith("linux"):
-        pytest.skip("needs a C compiler and Linux to stand between RocksDB and the disk")
-    source = tmp_path_factory.mktemp("shim") / "shim.c"
-    source.write_text(SHIM)
-    library = source.with_suffix(".so")
-    subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True, timeout=60)
-    return library
+    return preload_library(tmp_path_factory.mktemp("shim"), SHIM)
 
 
 def run_with_faults(shim: Path, tmp_path: Path, script: str) -> list[str]:

@@ -15,28 +15,10 @@ from typing import Any
 
 from cluster.web.development_node import DevelopmentNode
 from cluster.web.server import DevelopmentServer
+from tests.gateway.http_serving import Answered
 from tests.listening import Listening
 
 TIMEOUT_S = 60.0
-
-
-@dataclass
-class Answered:
-    """One HTTP response."""
-
-    status: int
-    headers: dict[str, str]
-    body: bytes
-
-    @property
-    def json(self) -> Any:
-        return json.loads(self.body)
-
-    @property
-    def reason(self) -> str:
-        """Of a typed error."""
-        assert self.headers["content-type"] == "application/json", self.body
-        return str(self.json["error"]["reason"])
 
 
 @dataclass

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -59,15 +60,24 @@ BLANK = {"body": "", "likes": 0}
 GONE = "DOCUMENT_DELETED no"
 
 
-@pytest.fixture
-async def address(tmp_path: Path) -> AsyncIterator[str]:
-    source = tmp_path / "sheet.py"
+@asynccontextmanager
+async def serving_sheets(folder: Path) -> AsyncIterator[tuple[DevelopmentNode, str]]:
+    """A node that runs `SOURCE`, and the address of its gateway."""
+    source = folder / "sheet.py"
     source.write_text(SOURCE)
     node = DevelopmentNode(source, lambda: time.time_ns() // 1_000_000, seed=1)
     node.look_at_files()
     gateway = Gateway(DevelopmentBackend(node, lambda: None))
-    yield f"127.0.0.1:{await gateway.start()}"
-    await gateway.stop(grace_ms=0)
+    try:
+        yield node, f"127.0.0.1:{await gateway.start()}"
+    finally:
+        await gateway.stop(grace_ms=0)
+
+
+@pytest.fixture
+async def address(tmp_path: Path) -> AsyncIterator[str]:
+    async with serving_sheets(tmp_path) as (_, address):
+        yield address
 
 
 async def test_a_python_editor_does_not_edit_the_next_document(address: str) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -12,14 +11,12 @@ import pytest
 
 from cluster.client import connect
 from cluster.errors import PositionRewound
-from cluster.gateway import Gateway
 from cluster.ids import DocumentId
 from cluster.session.operations import Kind, Operation
 from cluster.web.development_node import DevelopmentNode
-from cluster.web.live_backend import DevelopmentBackend
 from tests.gateway.test_client_js import _told
 from tests.web.browser import CHROMIUM, browsing
-from tests.web.test_recreated_documents import PAGE, SOURCE
+from tests.web.test_recreated_documents import PAGE, serving_sheets
 
 SHEET = DocumentId("sheet", "a")
 REWOUND = "POSITION_REWOUND"
@@ -48,13 +45,8 @@ class Sheet:
 
 @pytest.fixture
 async def sheet(tmp_path: Path) -> AsyncIterator[Sheet]:
-    source = tmp_path / "sheet.py"
-    source.write_text(SOURCE)
-    node = DevelopmentNode(source, lambda: time.time_ns() // 1_000_000, seed=1)
-    node.look_at_files()
-    gateway = Gateway(DevelopmentBackend(node, lambda: None))
-    yield Sheet(node, f"127.0.0.1:{await gateway.start()}")
-    await gateway.stop(grace_ms=0)
+    async with serving_sheets(tmp_path) as (node, address):
+        yield Sheet(node, address)
 
 
 async def test_a_python_editor_keeps_the_refused_text(sheet: Sheet) -> None:
