@@ -6,16 +6,14 @@ An interpreter comes from PATH, or else from conda-forge through micromamba, mam
 documents need, at their locked versions.
 """
 
-import os
 import re
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from cluster.python_support import VERSIONS
+from tests.prerequisites import skip_outside_ci
 
 ROOT = Path(__file__).parents[1]
 FOLDER = ROOT / ".pythons"
@@ -37,7 +35,7 @@ def interpreter(version):
     """The path of a supported interpreter. If it is missing, the test fails in CI and is skipped elsewhere."""
     found = sys.executable if version == OWN else _installed(version)
     if found is None:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(f"Python {version} is not installed: run `make pythons`")
+        skip_outside_ci(f"Python {version} is not installed: run `make pythons`")
     return found
 
 

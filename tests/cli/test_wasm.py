@@ -13,7 +13,6 @@ pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
 
 from cluster.cli import wasm
 from cluster.cli.module_builder import ModuleBuilder
-from cluster.command_errors import WrongUsage
 from cluster.projects import compilers
 from cluster.projects.scaffold import GUESTS, TEMPLATES, Language
 from cluster.wasm.binary import COMPONENT
@@ -56,11 +55,7 @@ def install(monkeypatch: pytest.MonkeyPatch, *programs: str) -> None:
 def test_a_document_is_built_and_checked(tmp_path: Path, lang: Language) -> None:
     tally = made(tmp_path, lang)
     source = tally / f"tally{GUESTS[lang].suffix}"
-    example.install_compiler(tally, source.suffix)
-    try:
-        compilers.build_command(source, tally / "tally.wasm")
-    except WrongUsage as missing:
-        pytest.skip(f"{missing.what}: {missing.next_step}")
+    example.require_compiler(tally, source.suffix)
     (tally / "tally.wasm").unlink(missing_ok=True)
     built = called("wasm", "build", cwd=tally)
     assert built.code == 0, built.err

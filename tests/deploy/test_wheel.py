@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.prerequisites import skip_outside_ci
+
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
@@ -115,7 +117,7 @@ def test_an_installed_moot_works_beside_the_package_that_is_called_cluster(insta
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     if done.returncode and "No matching distribution" in done.stderr:
-        pytest.skip("no package index answers here")
+        skip_outside_ci("no package index answers here")
     assert done.returncode == 0, done.stderr
     program = "import moot; from importlib.util import find_spec; print(find_spec('cluster').origin, moot.Document.__name__)"
     assert run(installed, "-c", program) == f"{installed / 'cluster' / '__init__.py'} Document\n"

@@ -1,13 +1,12 @@
 """Tests that three hosts of two processes each survive the loss of each host in turn, under load.
 
-It starts fourteen node processes, which is too expensive for a gating run. Set `ALL_SEEDS=1` to run it.
+It starts fourteen node processes, which is too expensive for a gating run.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
-import os
 import subprocess
 from pathlib import Path
 from typing import Any, cast
@@ -21,14 +20,13 @@ from cluster.client import Settings, connect
 from cluster.command_errors import Exit
 from tests.end_to_end.hosts import NETWORK, Hosts, why_not
 from tests.end_to_end.test_hosts import ENVIRONMENT
-from tests.seeds import ALL_SEEDS
 
 HOSTS = {"a": 1, "b": 2, "c": 3}
 KEYS = [f"ledger-{number}" for number in range(16)]
 
 pytestmark = [
     pytest.mark.skipif(bool(why_not()), reason=why_not()),
-    pytest.mark.skipif(not os.environ.get(ALL_SEEDS), reason=f"runs only with {ALL_SEEDS}"),
+    pytest.mark.extended,
 ]
 
 

@@ -385,6 +385,11 @@ FIRST = st.sampled_from(
 )
 
 
+def test_a_plain_request_is_recognised() -> None:
+    """Otherwise the comparison with h11 would have nothing to compare."""
+    assert whole_request(b"POST /a HTTP/1.1\r\nhost: here\r\ncontent-length: 1\r\nAccept:  */* \r\n\r\nx") is not None
+
+
 @given(FIRST, st.lists(LINES, max_size=4), st.sampled_from([b"", b"x", b"x\r\n\r\n"]))
 @example(b"POST /a HTTP/1.1", [b"content-length: 1", b"Accept:  */* "], b"x")
 def test_a_request_that_is_recognised_means_the_same_to_h11(first: bytes, lines: list[bytes], body: bytes) -> None:

@@ -128,6 +128,7 @@ def test_mistakes_are_rejected_at_deployment(tmp_path: Path, decorator: str, cau
         simulated(tmp_path, SOURCE.replace('on.webhook("orders")', decorator))
 
 
+@pytest.mark.slow
 @needs_node
 def test_typescript_documents_have_webhooks(tmp_path: Path) -> None:
     kit = TestKit(load(project(with_packages(tmp_path), "till", TYPESCRIPT)))

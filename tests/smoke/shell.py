@@ -24,6 +24,7 @@ import pytest
 from cluster.local.local_cluster import PORT_BASE, LocalCluster
 from tests.cli.terminal import Finished, environment, until
 from tests.manual.pages import ROOT, blocks
+from tests.prerequisites import skip_outside_ci
 
 DEFAULT_ADDRESS = f"127.0.0.1:{PORT_BASE}"
 LINKED = ("Makefile", "pyproject.toml", "requirements.lock", "proto", "tests")
@@ -41,7 +42,7 @@ def snippet(page: Path, containing: str) -> str:
 def require_grpcurl() -> None:
     """Skip the test if grpcurl is missing. CI installs it, so there the test fails instead."""
     if shutil.which("grpcurl") is None:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)("grpcurl is not on PATH")
+        skip_outside_ci("grpcurl is not on PATH")
 
 
 class Shell:

@@ -106,10 +106,18 @@ def made(folder: Path, source: str, suffix: str) -> bytes:
 
 def built(folder: Path, source: Path, *, joined: bool = True) -> bytes:
     """A module that is too large to be kept. Skips the test where its compiler is not installed."""
-    install_compiler(folder, source.suffix, joined=joined)
+    require_compiler(folder, source.suffix, joined=joined)
+    return made(folder, source.read_text(), source.suffix)
+
+
+def require_compiler(folder: Path, suffix: str, *, joined: bool = True) -> None:
+    """Like `install_compiler`, but skip the test if there is no compiler. One that was just installed must be found."""
+    install_compiler(folder, suffix, joined=joined)
     try:
-        return made(folder, source.read_text(), source.suffix)
+        build_command(folder / f"made{suffix}", folder / "made.wasm")
     except WrongUsage as missing:
+        if suffix == ".js" and shutil.which("npm"):
+            raise
         pytest.skip(f"{missing.what}: {missing.next_step}")
 
 
