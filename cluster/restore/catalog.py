@@ -34,7 +34,7 @@ from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.abandoned import AbandonedRun, abandoned_runs, is_same_entry
 from cluster.restore.replayed import Heal, erasures_in, heals_in
-from cluster.restore.reshipped import continues, first_to_adopt, is_stranded
+from cluster.restore.reshipped import continues, detached_prefix, first_to_adopt, is_stranded
 from cluster.restore.restore_source import (
     Base,
     Division,
@@ -593,15 +593,18 @@ def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
 
 
 def _settle_reshipped(archive: Archive, catalog: Catalog) -> None:
-    """Empty each timeline whose log ends before its fork, moving the entries that extend the previous timeline there."""
+    """Extend earlier timelines with the entries that do not reach their own timeline's fork, and empty stranded timelines."""
     lines = catalog.lines
     for shard, number in sorted(lines, key=lambda key: (key[1], key[0])):
         line = lines[shard, number]
-        if not is_stranded(lines, shard, line):
+        stranded = is_stranded(lines, shard, line)
+        copy = line if stranded else detached_prefix(lines, shard, line)
+        if copy is None:
             continue
-        first = first_to_adopt(lines, catalog.divisions, shard, line, partial(_is_of_ancestor, archive, lines, shard, line))
-        earlier, adopted = line.lineage.until(line.logged), [] if first is None else entries_after(line.segments, first - 1)
-        _forget_entries(catalog, shard, line)
+        first = first_to_adopt(lines, catalog.divisions, shard, copy, partial(_is_of_ancestor, archive, lines, shard, copy))
+        earlier, adopted = copy.lineage.until(copy.logged), [] if first is None else entries_after(copy.segments, first - 1)
+        if stranded:
+            _forget_entries(catalog, shard, line)
         _adopt(archive, catalog, earlier, adopted)
 
 

@@ -11,11 +11,13 @@ further. Otherwise they are ignored, as if they had never been archived.
 
 They still extend it after another recovery, because a restore falls back on them if that recovery is only partly archived
 (`cluster.restore.gaps`). They may never have been committed, so they fill that recovery's gaps only if the terms match.
+For the same reason, they still extend it once their own timeline or a descendant continues after a gap.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 
 from cluster.ids import LogIndex, ShardId, Term
 from cluster.raft.lineage import Lineage
@@ -27,6 +29,18 @@ def is_stranded(lines: LogLineages, shard: ShardId, line: LogLineage) -> bool:
     return line.ends_before_fork and not any(
         other.logged >= other.lineage.fork and line.lineage.line in other.lineage.numbers for other in lines.of(shard).values()
     )
+
+
+def detached_prefix(lines: LogLineages, shard: ShardId, line: LogLineage) -> LogLineage | None:
+    """Return a timeline with only the entries that a gap separates from its fork.
+
+    Returns None if there are no such entries, or if they may contradict the earlier timeline.
+    """
+    segments = [each for chain in line.chains() if chain[-1].last < line.lineage.fork for each in chain]
+    if not segments:
+        return None
+    earlier = lines.get((shard, line.lineage.until(segments[-1].last).line))
+    return None if earlier is not None and may_overwrite(line, earlier) else replace(line, segments=segments)
 
 
 def first_to_adopt(

@@ -11,11 +11,13 @@ from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.raft.messages import Configuration
 from cluster.restore.catalog import Archive, read_catalog
+from cluster.restore.gaps import end_system_before_gap
 from cluster.session.operations import Kind
+from cluster.shard.archived import Archived
 from cluster.shard.model.entries import SplitEntry, encode_split
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import Split
-from tests.core.archiving.store import add, started
+from tests.core.archiving.store import add, shard_of, started
 from tests.core.recoveries import planned, recover
 from tests.restore.restored import NODE, record, restored
 from tests.restore.test_catalog import CLUSTER, DAY_MS, NOON_MS, Bucket
@@ -136,6 +138,27 @@ def test_a_partly_archived_second_recovery_keeps_the_state_before_it(shipped: in
     assert catalog.pasts()[0][1] == before
 
 
+@pytest.mark.parametrize(
+    ("first", "last", "lineage"),
+    [
+        pytest.param(33, 40, UNFORKED.forked(30, FIRST), id="after the fork"),
+        pytest.param(27, 40, UNFORKED.forked(30, FIRST), id="before the fork"),
+        pytest.param(41, 40, UNFORKED.forked(30, FIRST), id="without entries"),
+        pytest.param(33, 40, UNFORKED.forked(30, FIRST).forked(35, SECOND), id="in a descendant"),
+    ],
+)
+def test_a_stranded_line_that_resumes_after_a_gap_keeps_the_state_before_it(first: int, last: int, lineage: Lineage) -> None:
+    bucket = Bucket()
+    log(bucket, 1, 20, shard=0)
+    log(bucket, 5, 24, UNFORKED.forked(30, FIRST), shard=0)
+    before = bucket.past(0)
+    log(bucket, first, last, lineage, shard=0)
+    assert "is missing entries" in bucket.missing(0)
+    catalog = bucket.catalog()
+    end_system_before_gap(catalog)
+    assert catalog.pasts()[0][0] == before
+
+
 @pytest.mark.parametrize(("term", "is_filled"), [(1, True), (2, False)])
 def test_a_stranded_line_fills_the_gap_of_a_sibling_only_if_the_terms_match(term: int, is_filled: bool) -> None:
     bucket = Bucket()
@@ -231,6 +254,29 @@ def test_a_gap_in_a_new_line_is_refused_until_it_has_a_base() -> None:
     store.refuses = lambda name: False
     store.run(30_000)
     assert record(restored(store), "a") == record(world, "a")
+
+
+@pytest.mark.parametrize("has_progress", [True, False])
+def test_a_gap_from_before_a_recovery_is_reported_until_the_next_base(has_progress: bool) -> None:
+    world, store, client = started(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
+    add(client, store, 3)
+    store.run(500)
+    store.away = True
+    node, shard = world.nodes[NODE], shard_of(world)
+    if not has_progress:  # like the child of a split
+        for each in world.nodes.values():
+            each.core.replicas[shard].archive.archived = Archived()
+    add(client, store, 100)
+    lose_two(world, store)
+    recover(world, "n2", "n3", dated=True)
+    store.away, store.refuses = False, lambda name: name.startswith(BASES)
+    store.run(10_000)
+    with pytest.raises(ArchiveDamaged, match="is missing entries"):
+        restored(store)
+    assert shard in node.core.archiver.cut
+    store.refuses = lambda name: False
+    store.run(30_000)
+    assert node.core.archiver.cut == []
 
 
 def test_a_restore_begins_a_later_epoch_than_a_recovery_that_the_archive_missed() -> None:

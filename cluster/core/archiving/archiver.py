@@ -134,8 +134,10 @@ class Archiver:
         lineage, before = replica.raft.configuration.lineage, hold.archived
         hold.fork = lineage.fork
         if before.line < lineage.line:
+            # The new timeline expects the truncated entries in its parent, and only the old progress shows that they are not.
+            is_cut = bool(before.archive) and max(before.through, before.base) < replica.raft.snapshot.index
             # The files are checked again: retention may have deleted some that only an outdated survivor still names.
-            anew = Archived(lineage.line, archive=before.archive, gap=before.gap)
+            anew = Archived(lineage.line, archive=before.archive, gap=before.gap or is_cut)
             hold.arrived(replace(anew, foreign=before.foreign), replica.applied, now_ms)
         self._ownership.look_at(replica, now_ms)
         if 0 < hold.archived.base < replica.isolations.unsafe_at:
@@ -168,7 +170,7 @@ class Archiver:
         if before.archive == self.identity.id:
             gap = before.gap or replica.raft.snapshot.index > 0
         else:
-            gap = bool(before.archive) and self._ownership.ends_before_log(replica)
+            gap = self._ownership.ends_before_log(replica) if before.archive else before.gap
         self._note(replica, hold, replace(anew, refills=before.refills + 1, gap=gap), math.inf)
         self.files.look_again(replica.id)
 
@@ -287,11 +289,22 @@ class Archiver:
 
     def _release(self) -> None:
         """Allow the longest logs to be truncated until the backlog is at most three quarters of its limit."""
-        holds = [replica.archive for replica in self._context.replicas.values() if replica.archive is not None]
-        for hold in sorted(holds, key=lambda hold: -hold.bytes):
+        holds = [(replica, replica.archive) for replica in self._context.replicas.values() if replica.archive is not None]
+        for replica, hold in sorted(holds, key=lambda each: -each[1].bytes):
             if self._backlog.bytes <= self._config.backlog_bytes * 3 // 4:
                 return
-            hold.release()
+            self._release_hold(replica, hold)
+
+    def _release_hold(self, replica: ShardReplica, hold: LogHold) -> None:
+        """Allow a replica's unarchived log to be truncated.
+
+        A shard's first log object may start at any index, as after a split, so it cannot reveal a gap. A shard without progress
+        is therefore assumed to have a gap until its first base.
+        """
+        archived = hold.archived
+        if not (archived.through or archived.base or archived.gap):
+            self._note(replica, hold, replace(archived, gap=True), math.inf)
+        hold.release()
 
     # -- the owner and other nodes -----------------------------------------------------------------------------------
 
@@ -444,7 +457,7 @@ class Archiver:
             replica.silence(error, self._context.turn)
             self._context.replica_changed(replica, now_ms)
         elif len(voters) <= 2 and replica.archive is not None:
-            replica.archive.release()
+            self._release_hold(replica, replica.archive)
 
     def _written(self, base: Base, now_ms: float) -> None:
         """Record a completed base."""

@@ -19,3 +19,17 @@ FRESH_SEEDS = 20
 def test_the_operator_repairs_the_disasters_of_a_seed(offset):
     outcome = run(DISASTERS.draw(first_seed() + offset))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=DISASTERS))
+
+
+FOUND = {
+    7800070: "a recovery made the survivor forget that it had truncated unarchived entries",
+    7810041: "entries after a gap hid those that a survivor had shipped from before its fork",
+}
+"""The regression seeds, each with the bug that it found."""
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", FOUND)
+def test_a_regression_seed_passes(seed):
+    outcome = run(DISASTERS.draw(seed))
+    assert not outcome.failed, "\n".join(failure_lines(outcome, suite=DISASTERS))
