@@ -5,8 +5,9 @@ tasks.py           structured concurrency helpers for asyncio tasks
 users.py           the base class of the workloads in load.py, audience.py and full_disks.py
 load.py            a continuous write workload, and a check that no write was lost
 days.py            the scenarios of `chaos.sim.days` on real nodes: `moot chaos days --live`
-soak.py            a soak test that repeats those scenarios with many viewers: `--minutes`
-audience.py        the workload of the soak test
+days_soak.py       a soak test that repeats those scenarios with many viewers: `--minutes`
+audience.py        the workload of that soak test
+soak/              a soak test with mixed load through routers: `moot chaos soak`
 full_disks.py      a test that repeatedly fills and empties the nodes' disks: `moot chaos disks`
 small_disks.py     the small tmpfs disks for that test
 routers.py         a test that repeatedly kills and replaces routers: `moot chaos routers`

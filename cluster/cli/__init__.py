@@ -96,6 +96,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     chaos_disks.py         `moot chaos disks`
     chaos_drill.py         `moot chaos drill`
     chaos_routers.py       `moot chaos routers`
+    chaos_soak.py          `moot chaos soak`
     chaos_gossip.py        `moot chaos gossip`
     chaos_live.py          `moot chaos live FILE::CLASS`
     chaos_privacy.py       `moot chaos privacy`

@@ -153,6 +153,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "chaos_live": "live",
             "chaos_disks": "disks",
             "chaos_routers": "routers",
+            "chaos_soak": "soak",
             "chaos_drill": "drill",
         },
     ),

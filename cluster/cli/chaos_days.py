@@ -95,7 +95,7 @@ def _live(chosen: list[Any]) -> list[dict[str, Any]]:
 
 
 def _soak(chosen: list[Any], minutes: float, viewers: int) -> Exit:
-    from chaos.live.soak import run_soak
+    from chaos.live.days_soak import run_soak
 
     with progress("seconds", round(minutes * 60)) as advance:
         report = run_soak(chosen, minutes * 60, viewers, advance)

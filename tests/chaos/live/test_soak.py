@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from chaos.live.days_soak import Report
 from chaos.live.pauses import AFTERMATH_S, Fault, Pause, explanation, merged
-from chaos.live.soak import Report
 from chaos.live.usage import JUDGED_S, WARM_S, Sample, trends
 from cluster.command_errors import Exit
 from tests.cli.terminal import called

@@ -1,0 +1,9 @@
+"""A soak test with mixed load and faults, in which resource usage and latency must level off: `moot chaos soak`.
+
+run.py             starts the cluster, injects faults and takes samples
+workload.py        the mixed load, and the check that no acknowledged write was lost
+room.py            the document type that expires
+time_lapse.py      shortens retention periods and shrinks caches in the nodes
+records.py         the file of samples
+verdict.py         computes the verdict from that file's records
+"""
