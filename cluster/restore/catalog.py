@@ -213,6 +213,8 @@ class Catalog:
     """The original splits of each child for which some were removed from `divisions`. `reset_cuts` puts them back."""
     aside: list[Base] = field(default_factory=list)
     """The intact bases that only the current plan excludes."""
+    before_splits: list[tuple[ShardId, RestoreSource]] = field(default_factory=list)
+    """Earlier sources of shards, from which the current plan restores only ranges that were split off in a gap."""
 
     @property
     def shards(self) -> Sequence[int]:

@@ -60,7 +60,7 @@ class LeftOut(NamedTuple):
 class Ending(NamedTuple):
     """The point in the shards' logs at which a restore stops.
 
-    latest: the layout of a restore with `--latest`.
+    latest: the layout without the consistent cut.
     left_out: the archived entries after that point.
     unverified: the reasons why the result may be inconsistent; empty if it is consistent.
     """
@@ -71,9 +71,8 @@ class Ending(NamedTuple):
     unverified: list[str]
 
 
-def end_at_latest(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> Ending:
+def end_at_latest(archive: Archive, catalog: Catalog, layout: Layout, metadata: ClusterMetadata) -> Ending:
     """End every shard at its newest archived state. Raises ArchiveDamaged."""
-    layout = arrange(())
     reasons = ["each shard is restored to its own latest state"] if len(layout.shards) > 1 else []
     return Ending(layout, layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_torn(layout)])
 

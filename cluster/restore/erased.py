@@ -6,7 +6,7 @@ Erasures are collected from both the archived log and the erasure markers, becau
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from operator import itemgetter
 from types import MappingProxyType
 
@@ -17,6 +17,7 @@ from cluster.archive.names import ERASED
 from cluster.ids import DocumentId, LogIndex
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
+from cluster.restore.layout import Layout
 from cluster.restore.replayed import Erasure
 from cluster.restore.restore_source import LogLineages, LogSegment, RestoreSource
 from cluster.shard.apply.purges import is_purge
@@ -41,25 +42,33 @@ class Erased:
     than the timeline of an erasure, the shard keeps the document. In that case, a recovery lost the erasure, and the document
     continued to exist in the cluster.
     histories: how many of these documents continued to exist in the original cluster, because only their history was erased.
+    local: by the first key hash of a shard, further documents that are omitted only if that shard owns them.
     """
 
     def __init__(
-        self, cluster: str, lines: Mapping[bytes, int] = _NONE, owners: Sequence[tuple[int, int]] = (), histories: int = 0
+        self,
+        cluster: str,
+        lines: Mapping[bytes, int] = _NONE,
+        owners: Sequence[tuple[int, int]] = (),
+        histories: int = 0,
+        local: Mapping[int, Set[bytes]] = MappingProxyType({}),
     ) -> None:
         self._cluster = cluster
         self._lines = lines
         self._owners = owners
+        self._local = local
+        self._hashes = set(lines).union(*local.values())
         self.histories = histories
 
     def __contains__(self, document: DocumentId) -> bool:
-        line = self._lines.get(hash_of(self._cluster, document)) if self._lines else None
-        if line is None:
+        if not self._hashes or (hashed := hash_of(self._cluster, document)) not in self._hashes:
             return False
-        return line >= self._owners[bisect_right(self._owners, key_hash(*document), key=itemgetter(0)) - 1][1]
+        start, line = self._owners[bisect_right(self._owners, key_hash(*document), key=itemgetter(0)) - 1]
+        return self._lines.get(hashed, -1) >= line or hashed in self._local.get(start, ())
 
     def __len__(self) -> int:
         """An upper bound, because a marker does not show which shard owns its document now."""
-        return len(self._lines)
+        return len(self._hashes)
 
 
 def without(run: Run, omitted: Callable[[DocumentId], bool]) -> Run:
@@ -79,13 +88,12 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
     return encode_entry(replace(entry, commands=kept))
 
 
-def erased_later(archive: Archive, lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> Erased:
+def erased_later(archive: Archive, lines: LogLineages, layout: Layout) -> Erased:
     """Return the documents that were erased by commands that are not restored. Restored erasures simply run again in replay.
-
-    restored: the shards in hash order.
 
     Raises ArchiveDamaged if a marker is unreadable and its entry is not in the log, because the document is then unknown.
     """
+    restored = [(each, layout.pasts[each.shard]) for each in layout.shards]
     pasts = {shard.shard: past for shard, past in restored}
     oldest = min([past.lineage.line for past in pasts.values()], default=0)
     inherited = inherited_erasures(lines, restored)
@@ -96,7 +104,21 @@ def erased_later(archive: Archive, lines: LogLineages, restored: Sequence[tuple[
     of_histories = {note for note, erasure in _logged(lines).items() if erasure.history}
     whole = {hashed for note, hashed in later.items() if note not in of_histories}
     owners = [(shard.start, past.lineage.line) for shard, past in restored]
-    return Erased(archive.cluster, newest, owners, len(newest.keys() - whole))
+    from_ancestors = [each for each in layout.shards if layout.sources[each.shard].shard != each.shard]
+    local = {each.start: _erased_before_split(archive, lines, layout, each) for each in from_ancestors}
+    return Erased(archive.cluster, newest, owners, len(newest.keys() - whole), local)
+
+
+def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, child: Shard) -> set[bytes]:
+    """Return the documents that a child's possible ancestors erased after the state from which the child is restored.
+
+    An ancestor's own source may include such an erasure, but no longer the document's range. Raises ArchiveDamaged.
+    """
+    source, past = layout.sources[child.shard], layout.pasts[child.shard]
+    ancestors = {each.shard for each in layout.shards if source.start <= each.start < child.start}
+    end = past.lineage.line, past.last
+    lost = lost_erasures(archive, lines, lambda note: note.shard not in ancestors or (note.line, note.entry) <= end)
+    return set(lost.values())
 
 
 def inherited_erasures(lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> dict[ErasedName, Erasure]:

@@ -20,7 +20,7 @@ from cluster.restore.catalog import Catalog
 from cluster.restore.layout import choose_sources, starts_of
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
-from cluster.restore.restore_source import Base, RestoreSource, earlier_pasts, older_pasts, past_of
+from cluster.restore.restore_source import Base, Cuts, RestoreSource, earlier_pasts, older_pasts, past_of
 from cluster.restore.sources import ArchivedRanges
 
 
@@ -39,22 +39,35 @@ def end_before_lone_bases(catalog: Catalog, system: SystemDocument) -> None:
     before the base arrived, including the children whose splits the new timeline abandoned.
     """
     cuts = dict(catalog.cuts)
-    ended: list[ShardId] = []
+    ended: list[tuple[ShardId, int]] = []
     lone = {key for key, line in catalog.lines.items() if line.lineage.fork and not line.segments}
     with suppress(ArchiveDamaged):
         while lone or ended:
-            newest = catalog.pasts()[0]
-            ranges, _ = choose_sources(catalog, system, newest)
+            ranges, _ = choose_sources(catalog, system, catalog.pasts()[0])
             if all(each.archived is not None for each in ranges):
-                catalog.before_gaps |= {shard: past.time_ms for shard, past in newest.items() if shard in ended and past.last}
+                # The search passes over the shards between a range and the ancestor that covers it.
+                needed = {key[0] for key in reversed(ended) if not _try_undo_cut(catalog, system, key, cuts)}
+                newest = catalog.pasts()[0]
+                catalog.before_gaps |= {shard: past.time_ms for shard, past in newest.items() if shard in needed and past.last}
                 return
             left = next((one.archived for one, other in pairwise(ranges) if other.archived is None), None)
             if left is None or (left.shard, left.line) not in lone:
                 break
             lone.remove((left.shard, left.line))
-            ended.append(left.shard)
+            ended.append((left.shard, left.line))
             catalog.cuts[left.shard, left.line] = LogIndex(0)
     catalog.cuts = cuts
+
+
+def _try_undo_cut(catalog: Catalog, system: SystemDocument, timeline: tuple[ShardId, int], original: Cuts) -> bool:
+    """Give a timeline its original cut back, unless a hash would then have no source. Returns whether it did."""
+    lowered = catalog.cuts
+    catalog.cuts = dict(original) | {key: cut for key, cut in lowered.items() if key != timeline}
+    with suppress(ArchiveDamaged):
+        if all(each.archived is not None for each in choose_sources(catalog, system, catalog.pasts()[0])[0]):
+            return True
+    catalog.cuts = lowered
+    return False
 
 
 def refuse_gaps(catalog: Catalog, system: SystemDocument) -> None:
@@ -65,14 +78,17 @@ def refuse_gaps(catalog: Catalog, system: SystemDocument) -> None:
         raise ArchiveDamaged(missing[shard], object=f"shard {shard}")
 
 
-def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
+def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: bool) -> None:
     """Lower the cuts until every hash has the newest complete source that a recovery would choose. Raises ArchiveDamaged.
 
     A shard without a gap also ends earlier if it is the only source for a child's documents. That undoes its later splits, so
     the sources are chosen again. A child with a base is kept, as it was before its split was archived
     (`cluster.restore.orphans`). If an older base suffices to cover the child, the shard starts there and keeps its entries.
+
+    latest: only the child ends earlier. The shard keeps its newest source in the timeline from which the child is restored.
     """
     cuts = None
+    children: dict[ShardId, tuple[ShardId, RestoreSource]] = {}
     while cuts != catalog.cuts:
         cuts, newest = dict(catalog.cuts), catalog.pasts()[0]
         # If a split lies in a gap, only a base reveals the child. That base may precede a gap too.
@@ -89,6 +105,8 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
         overlaps = Overlaps(each for each in pasts if each.shard in starts)
         orders = plan_without_survivors(starts, list(pasts))
         own = {each.shard: pasts[each.archived] for each in orders if each.archived and each.archived.shard == each.shard}
+        ends = {(each.shard, each.line): pasts[each] for each in sorted(pasts, key=lambda each: pasts[each].last)}
+        children.clear()
         for order in orders:
             source = overlaps.nearest_source(order)
             if source is None or pasts[source] is newest.get(source.shard):
@@ -96,8 +114,15 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument) -> None:
             if bases := _narrow_bases(catalog, ranges, source.shard, own.get(source.shard), order.end):
                 catalog.set_aside(bases)
                 catalog.before_gaps.setdefault(order.shard, pasts[source].time_ms)
-            else:
+            elif not latest or source.shard == order.shard:
                 _end_with(catalog, source.shard, pasts[source])
+            else:
+                children[order.shard] = source.shard, pasts[source]
+                end = ends[source.shard, source.line]
+                if source.shard not in newest or _place(end) != _place(newest[source.shard]):
+                    _end_with(catalog, source.shard, end)
+    catalog.before_splits = list(children.values())
+    catalog.before_gaps |= {child: past.time_ms for child, (_, past) in children.items()}
 
 
 def _based(catalog: Catalog, shards: Iterable[ShardId]) -> dict[ShardId, RestoreSource]:

@@ -5,7 +5,8 @@ any order. The archived shard map may therefore miss a split, or contain one tha
 
 A restore differs from a recovery in two ways. First, it accepts neither an empty range nor a source that ends before a gap,
 unless `cluster.restore.gaps` has cut the source there. Second, it undoes a split if the child would be loaded from the parent's
-history, because no running node knows that child.
+history, because no running node knows that child. With `--latest`, the split stays if the parent has a newer source for its
+own range.
 """
 
 from __future__ import annotations
@@ -50,8 +51,11 @@ class Layout(NamedTuple):
         return [each for each in self.shard_map.shards if each.shard != SYSTEM_SHARD]
 
 
-def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId]) -> Layout:
-    """Return the layout at the catalog's current cuts, without the shards in `undone`. Raises ArchiveDamaged."""
+def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId], latest: bool = False) -> Layout:
+    """Return the layout at the catalog's current cuts, without the shards in `undone`. Raises ArchiveDamaged.
+
+    latest: whether a parent keeps its newest source when the adjacent child needs an earlier one.
+    """
     decided = system.metadata.shard_map
     assert decided is not None, "replay_decisions has found one"
     newest, missing = catalog.pasts()
@@ -63,7 +67,8 @@ def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId
         if each.archived is None:
             why = missing.get(each.shard, f"the archive has no source for the hashes {each.start:08x}-{each.end - 1:08x}")
             raise ArchiveDamaged(why, object=f"shard {each.shard}")
-        if shards and sources[shards[-1].shard].shard == each.archived.shard:
+        left = sources[shards[-1].shard] if shards else None
+        if left is not None and left.shard == each.archived.shard and (left == each.archived or not latest):
             shards[-1] = replace(shards[-1], end=each.end)
         else:
             shards.append(Shard(each.shard, each.start, each.end, 1, decided.shards[0].replicas))
@@ -87,6 +92,9 @@ def choose_sources(
     pasts = dict(
         each for shard in newest if shard not in abandoned for each in _without_gap(catalog, ranges, shard, newest[shard])
     )
+    for shard, past in catalog.before_splits:
+        if shard in newest and shard not in abandoned:
+            pasts = dict(ranges.histories(shard, past, earlier=False)) | pasts
     orders = plan_without_survivors(starts, list(pasts))
     if any(each.archived and each.archived.line and each.archived.shard != each.shard for each in orders):
         # A stale copy (`cluster.restore.overlaps`) must not replace a better one, even one that requires an earlier cut.

@@ -197,6 +197,7 @@ def _has_past_before_gaps(archive: Archive, catalog: Catalog) -> bool:
 
 def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
     """Derive a plan from a catalog, and record the shards and their cuts in that catalog. Raises ArchiveDamaged."""
+    catalog.before_splits = []
     exclude_damaged(archive, catalog, [base for line in catalog.lines.of(SYSTEM_SHARD).values() for base in line.sources])
     newest = _newest_metadata(archive, catalog)
     for recovery in () if newest is None else newest.recoveries:
@@ -212,21 +213,24 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     if before_gaps or not catalog.problems:  # otherwise repairing an object may close the gap
         end_before_lone_bases(catalog, system)
     if before_gaps:
-        end_ranges_before_gaps(catalog, system)
+        end_ranges_before_gaps(catalog, system, latest=latest)
     else:
         refuse_gaps(catalog, system)
     arranged = partial(arrange, catalog, system, superseded_shards(archive, catalog, system))
-    ending = (end_at_latest if latest else end_at_cut)(archive, catalog, arranged, system.metadata)
+    fullest = arranged(latest=True)
+    if latest:
+        ending = end_at_latest(archive, catalog, fullest, system.metadata)
+    else:
+        ending = end_at_cut(archive, catalog, arranged, system.metadata)
     shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
     _find_code(archive, catalog, system, pasts[SYSTEM_SHARD], _deployed(system) - archive.codes)
     for code_hash in _deployed(system) - archive.codes:
         raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
     metadata = replace(system.metadata, isolated=(newest or system.metadata).isolated)
-    restored = [(each, pasts[each.shard]) for each in ending.layout.shards]
     catalog.mapped = sorted([each.shard for each in shard_map.shards])
-    erased, files = erased_later(archive, catalog.lines, restored), any(True for _ in archive.names(FILES))
+    erased, files = erased_later(archive, catalog.lines, ending.layout), any(True for _ in archive.names(FILES))
     newest_ms = catalog.newest_ms
-    left_out = audited(archive, catalog, ending, system.metadata)
+    left_out = audited(archive, catalog, ending._replace(latest=fullest), system.metadata)
     hidden = hidden_from_restore(catalog, pasts)
     # The two checks above skip the shards in `before_gaps`, and must not skip these.
     catalog.before_gaps = short_of_target(archive, catalog, ending.latest, system.metadata) | catalog.before_gaps

@@ -5,16 +5,19 @@ from __future__ import annotations
 import pytest
 
 from cluster.archive.logs import decode_log, encode_log
-from cluster.archive.names import LOGS
+from cluster.archive.names import BASES, LOGS
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.ids import SYSTEM_SHARD, DocumentId, ShardId
 from cluster.restore.catalog import Archive, read_catalog
+from cluster.shardmap.hashing import key_hash
 from tests.core.archiving.store import Store
 from tests.core.clients.test_sends import FULL
+from tests.core.recoveries import recover
+from tests.core.replicas.test_quorum_recovery import lose as lose_nodes
 from tests.core.replicas.test_recovery_ranges import CHILD, PARENT
 from tests.restore.test_consistency import Bank
 from tests.restore.test_divided_histories import HIGH, LOW, Cluster, _one_release_and_no_old_nodes  # noqa: F401
-from tests.restore.test_restore import forget_bases
+from tests.restore.test_restore import forget_bases, lose
 
 pytestmark = pytest.mark.slow
 
@@ -93,6 +96,57 @@ def test_a_child_with_a_base_stays_if_its_split_follows_a_gap() -> None:
     gap_after(cluster.store, PARENT, last)
     assert cluster.restored(before_gaps=True, latest=True) == [[7], [7, 8, 9, 10]]
     assert cluster.restored(before_gaps=True) == [[7], [7]]
+
+
+@pytest.mark.parametrize("missing", ["gap", "tail"])
+def test_the_latest_state_has_the_newest_base_of_a_parent_whose_child_needs_an_older_one(missing: str) -> None:
+    cluster = Cluster(base_commands=4)
+    last = cluster.last()
+    cluster.split()
+    cluster.add(8, *[LOW] * 4)
+    cluster.store.run(500)
+    (gap_after if missing == "gap" else lose)(cluster.store, PARENT, last)
+    forget_bases(cluster.store, CHILD)
+    assert cluster.restored(before_gaps=True, latest=True) == [[7, 8, 8, 8, 8], [7]]
+    assert list(cluster.plan(before_gaps=True, latest=True).catalog.before_gaps) == [CHILD]
+    if missing == "tail":
+        assert cluster.restored(latest=True) == [[7, 8, 8, 8, 8], [7]]
+        assert [(row.shard, row.in_latest) for row in cluster.plan().left_out] == [(PARENT, True)]
+
+
+def test_a_child_from_an_older_base_omits_what_its_parent_has_erased_since() -> None:
+    cluster = Cluster(base_commands=8)
+    last = cluster.last()
+    cluster.store.refuses = lambda name: name.startswith(BASES)
+    cluster.erase(LOW)
+    cluster.erase(HIGH, history=False)
+    cluster.split()
+    cluster.store.refuses = lambda name: False
+    cluster.add(8, *[LOW] * 8)
+    cluster.store.run(10_000)
+    lose(cluster.store, PARENT, last)
+    forget_bases(cluster.store, CHILD)
+    plan = cluster.plan(latest=True)
+    assert plan.pasts[CHILD].last == last < plan.pasts[PARENT].last
+    assert [plan.omits(DocumentId("tally", key)) for key in (LOW, HIGH)] == [False, True]
+
+
+def test_a_lone_base_stays_if_an_ancestor_covers_the_range_after_it() -> None:
+    cluster = Cluster(base_commands=4)
+    lose_nodes(cluster.world, "n1", "n3")
+    recover(cluster.world, "n1", "n3")
+    cluster.store.refuses = lambda name: name.startswith(BASES)
+    cluster.store.run(2_000)
+    cluster.add(8, HIGH)
+    cluster.split(at=key_hash("tally", HIGH) + 1)
+    cluster.split()
+    cluster.store.refuses = lambda name: False
+    cluster.add(9, *[LOW] * 4)
+    cluster.store.run(10_000)
+    _, _, last = cluster.plan().others
+    forget_bases(cluster.store, last.shard)
+    cluster.drop(lambda part: part.line and part.shard != SYSTEM_SHARD)
+    assert cluster.restored(latest=True) == [[7], [7, 8]]
 
 
 def test_a_payment_from_a_gap_does_not_arrive() -> None:
