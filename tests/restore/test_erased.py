@@ -8,15 +8,17 @@ from cluster.archive.erased import ErasedName, encode_erased
 from cluster.archive.names import BASES, ERASED, LOGS
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.ids import DocumentId, LogIndex, ShardId
+from cluster.placement.surveys import ArchivedHistory
 from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive
 from cluster.restore.erased import erased_later
+from cluster.restore.layout import Layout
 from cluster.restore.restore import plan_restore
 from cluster.restore.restore_source import LogLineages, LogSegment, RestoreSource
 from cluster.restore.verify import verify, verify_with_plan
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
-from cluster.shardmap.map import Shard
+from cluster.shardmap.map import MapState, Shard
 from tests.core.archiving.store import Store, add, started
 from tests.core.archiving.test_identity import findings
 from tests.core.tally import session_id
@@ -27,6 +29,12 @@ from tests.restore.test_restore import recover_from_the_first
 
 ORDER = {"reason": "she asked for it", "history": False}
 WHOLE = Shard(ShardId(1), 0, HASH_SPACE, 1, ())
+
+
+def layout_of(past: RestoreSource) -> Layout:
+    """One shard that is restored from its own source."""
+    source = ArchivedHistory(WHOLE.shard, WHOLE.start, WHOLE.end, past.lineage.line, 1, 1, past.last, 0, True)
+    return Layout(MapState(version=1, next_replica=1, shards=(WHOLE,)), {WHOLE.shard: past}, {WHOLE.shard: source})
 
 
 def told(config: ArchiveConfig) -> tuple[World, Store, Client]:
@@ -95,14 +103,14 @@ def test_what_was_erased_before_a_recovery_can_be_used_again(ends: tuple[int, in
         LogSegment(LogIndex(4), LogIndex(last), "", ShardId(1), line),
     ]
     past = RestoreSource(None, entries, Lineage((LogIndex(6),) * line), LogIndex(last))
-    assert (a in erased_later(Archive(bucket, CLUSTER), LogLineages(), [(WHOLE, past)])) == is_left_out
+    assert (a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))) == is_left_out
 
 
 def test_entries_that_were_shipped_again_do_not_stand_for_a_later_erasure() -> None:
     bucket, a = Bucket(), DocumentId("tally", "a")
     bucket.objects[str(ErasedName(ShardId(1), 0, LogIndex(5), 0))] = encode_erased(CLUSTER, a)
     past = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(3), "", ShardId(1), 1)], Lineage(), LogIndex(3))
-    assert a in erased_later(Archive(bucket, CLUSTER), LogLineages(), [(WHOLE, past)])
+    assert a in erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))
 
 
 def test_an_erasure_that_a_survivor_ships_again_is_no_later_one() -> None:
@@ -124,7 +132,7 @@ def test_another_erasure_at_the_same_place_of_a_later_line_counts() -> None:
     for line, document in enumerate(documents):
         bucket.objects[str(ErasedName(ShardId(1), line, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
     past = RestoreSource(None, [LogSegment(LogIndex(1), LogIndex(9), "", ShardId(1), 0)], Lineage(), LogIndex(9))
-    erased = erased_later(Archive(bucket, CLUSTER), LogLineages(), [(WHOLE, past)])
+    erased = erased_later(Archive(bucket, CLUSTER), LogLineages(), layout_of(past))
     assert [document in erased for document in documents] == [False, True]
 
 

@@ -107,10 +107,11 @@ def test_the_latest_state_has_the_newest_base_of_a_parent_whose_child_needs_an_o
     cluster.store.run(500)
     (gap_after if missing == "gap" else lose)(cluster.store, PARENT, last)
     forget_bases(cluster.store, CHILD)
-    assert cluster.restored(before_gaps=True, latest=True) == [[7, 8, 8, 8, 8], [7]]
+    state = [[7, 8, 8, 8, 8] if missing == "gap" else [7, 8, 8], [7]]  # the last two commands follow the base
+    assert cluster.restored(before_gaps=True, latest=True) == state
     assert list(cluster.plan(before_gaps=True, latest=True).catalog.before_gaps) == [CHILD]
     if missing == "tail":
-        assert cluster.restored(latest=True) == [[7, 8, 8, 8, 8], [7]]
+        assert cluster.restored(latest=True) == state
         assert [(row.shard, row.in_latest) for row in cluster.plan().left_out] == [(PARENT, True)]
 
 

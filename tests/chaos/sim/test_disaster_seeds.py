@@ -24,6 +24,8 @@ def test_the_operator_repairs_the_disasters_of_a_seed(offset):
 FOUND = {
     7800070: "a recovery made the survivor forget that it had truncated unarchived entries",
     7810041: "entries after a gap hid those that a survivor had shipped from before its fork",
+    7810053: "a shard lost its newest base when its earlier state became the best source of its child",
+    7810059: "the search for an ancestor that covers a range gave up the bases of the shards in between",
 }
 """The regression seeds, each with the bug that it found."""
 
