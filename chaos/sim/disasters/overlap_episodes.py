@@ -162,7 +162,7 @@ async def commands_before_orphan(stage: Stage) -> None:
 
 
 async def base_after_unarchived_split(stage: Stage) -> None:
-    """A parent's base follows a split of which the archive has nothing else. No restore can use that base."""
+    """A parent's base follows a split of which the archive has nothing else. Only `--latest` can use that base."""
     await elect_and_archive(stage, system=N3)
     stage.stall_uploads(N1, N2, N3)
     await stage.elect(await stage.split(PARENT, MIDDLE), N3)
