@@ -150,6 +150,7 @@ class LocalCluster:
 
     def __init__(self, folder: Path, registry: _Registry, *, tied: bool = False) -> None:
         self.folder = folder
+        self.launcher = LAUNCHER
         self._tied = tied
         self._registry = registry
         self._children: dict[int, Child] = {}
@@ -549,7 +550,7 @@ class LocalCluster:
                 stdin = os.open(os.devnull, os.O_RDONLY)
             with open(self.log_path(node), "ab", opener=private) as log:
                 output = log.fileno()
-                child = LAUNCHER.start(arguments, self.directory(node), environment_of_children(), stdin, output, output)
+                child = self.launcher.start(arguments, self.directory(node), environment_of_children(), stdin, output, output)
             os.close(stdin)
             if self._tied:
                 self._ties[child.pid] = tie

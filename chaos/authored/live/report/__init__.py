@@ -17,6 +17,7 @@ import hashlib
 import math
 import shlex
 from collections import Counter, defaultdict
+from collections.abc import Sequence
 from importlib import resources
 from typing import Final
 from urllib.parse import quote
@@ -32,10 +33,22 @@ from cluster.overview.words import counted, duration
 
 DASHBOARD: Final = "cluster.web.dashboard"
 STATE_CHARACTERS: Final = 50_000
+SIGNS: Final = {"good": "✓", "warn": "!", "bad": "✕"}
 
 
 def page(record: LiveRecord) -> str:
     """Render the report of a run as HTML."""
+    parts = [
+        _summary(record),
+        *(_violation(record, broken) for broken in record.violations),
+        timeline_section(record),
+        _again(record),
+    ]
+    return framed(f"{_verdict(record)} · {record.test}", [*parts, *([_messages(record)] if record.calls else [])])
+
+
+def framed(title: str, parts: Sequence[Element]) -> str:
+    """Render a page with its stylesheet and script. One of the parts must be a `timeline_section`."""
     script = _file(DASHBOARD, "scale.js") + _file(__package__, "report.js")
     style = _file(DASHBOARD, "look.css") + _file(__package__, "report.css")
     trusted = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
@@ -47,12 +60,11 @@ def page(record: LiveRecord) -> str:
         make("meta", {"http-equiv": "Content-Security-Policy", "content": rules}),
         make("meta", {"name": "viewport", "content": "width=device-width, initial-scale=1"}),
         make("meta", {"name": "color-scheme", "content": "light dark"}),
-        make("title", {}, f"{_verdict(record)} · {record.test}"),
+        make("title", {}, title),
         make("link", {"rel": "icon", "href": "data:,"}),
         make("style", {}, style),
     )
-    parts = [_summary(record), *(_violation(record, broken) for broken in record.violations), _run(record), _again(record)]
-    main = make("main", {}, *parts, *([_messages(record)] if record.calls else []))
+    main = make("main", {}, *parts)
     return document(make("html", {"lang": "en"}, head, make("body", {}, main, make("script", {"type": "module"}, script))))
 
 
@@ -77,7 +89,7 @@ def _worked(record: LiveRecord) -> bool:
 
 def _summary(record: LiveRecord) -> Element:
     """Render the verdict and the key facts of the run."""
-    kind, sign = ("bad", "✕") if record.violations else ("good", "✓") if _worked(record) else ("warn", "!")
+    kind = "bad" if record.violations else "good" if _worked(record) else "warn"
     facts = [
         f"{record.seconds:.0f} s on {counted(len(record.nodes), 'node')}",
         counted(len(record.faults), "fault"),
@@ -86,15 +98,14 @@ def _summary(record: LiveRecord) -> Element:
         f"started {record.began}",
         f"Moot {record.version}",
     ]
-    title = make("h1", {}, make("span", {"class": f"sign {kind}", "aria-hidden": "true"}, sign), _verdict(record))
-    told = make("p", {"class": "what"}, _headline(record))
-    return make(
-        "header",
-        {"class": f"verdict is-{kind}"},
-        title,
-        told,
-        make("p", {"class": "quiet"}, record.test, make("br"), " · ".join(facts)),
-    )
+    return verdict_header(kind, _verdict(record), _headline(record), [record.test, " · ".join(facts)])
+
+
+def verdict_header(kind: str, verdict: str, headline: str, facts: Sequence[str]) -> Element:
+    """Render a verdict, with one line for each fact. `kind` is a key of SIGNS."""
+    title = make("h1", {}, make("span", {"class": f"sign {kind}", "aria-hidden": "true"}, SIGNS[kind]), verdict)
+    lines = make("div", {"class": "quiet"}, *(make("p", {}, fact) for fact in facts))
+    return make("header", {"class": f"verdict is-{kind}"}, title, make("p", {"class": "what"}, headline), lines)
 
 
 def _violation(record: LiveRecord, broken: Violated) -> Element:
@@ -119,7 +130,7 @@ def _text(text: str) -> Element:
     return make("pre", {"tabindex": "0"}, text)
 
 
-def _run(record: LiveRecord) -> Element:
+def timeline_section(record: LiveRecord) -> Element:
     """Render the run's statistics and timeline."""
     ends = Counter(map(end_of, record.calls))
     answered = sorted(call.ended_s - call.began_s for call in record.calls if end_of(call) in ANSWERED)
