@@ -98,6 +98,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     chaos_routers.py       `moot chaos routers`
     chaos_soak.py          `moot chaos soak`
     chaos_gossip.py        `moot chaos gossip`
+    chaos_history.py       `moot chaos history`
     chaos_live.py          `moot chaos live FILE::CLASS`
     chaos_privacy.py       `moot chaos privacy`
 

@@ -151,6 +151,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "chaos_privacy": "privacy",
             "chaos_days": "days",
             "chaos_live": "live",
+            "chaos_history": "history",
             "chaos_disks": "disks",
             "chaos_routers": "routers",
             "chaos_soak": "soak",

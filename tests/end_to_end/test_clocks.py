@@ -3,51 +3,33 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from chaos.live.history import wall_clock
+from chaos.live.history.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
 from cluster.command_errors import Exit
-from cluster.durable_files import replace_file
 from cluster.local.examples import example
-from cluster.local.launcher import Launcher
 from cluster.local.local_cluster import LocalNode
 from tests.cli.terminal import Finished, called
 
 HOUR_S = 3600
-SETTABLE_CLOCK = """
-import time
-
-true_ns = time.time_ns
-
-def time_ns():
-    try:
-        with open("ahead_s") as file:  # a node runs in its own folder
-            return true_ns() + int(file.read()) * 10**9
-    except FileNotFoundError:
-        return true_ns()
-
-time.time_ns = time_ns
-time.time = lambda: time_ns() / 1e9
-"""
 
 
 @pytest.fixture(autouse=True)
 def _settable_clocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    (tmp_path / "sitecustomize.py").write_text(SETTABLE_CLOCK)
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
-    with closing(Launcher()) as own:  # the usual one has the true clock, and so have its copies
+    with closing(HookedLauncher(tmp_path / "site", [wall_clock.install])) as own:
         monkeypatch.setattr("cluster.local.local_cluster.LAUNCHER", own)
         yield
 
 
 def set_clock(live: LiveCluster, node: LocalNode, ahead_s: int) -> None:
-    replace_file(live.local.directory(node) / "ahead_s", str(ahead_s).encode())
+    wall_clock.set_ahead(live.local.directory(node), ahead_s)
 
 
 async def moot(live: LiveCluster, *arguments: str) -> Finished:
