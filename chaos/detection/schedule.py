@@ -1,0 +1,54 @@
+"""Divides the time for one bug among the searches. It knows only the paths of the patched files."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import takewhile
+from pathlib import PurePosixPath
+
+FOCUS_WEIGHT = 6
+
+
+@dataclass(frozen=True, slots=True)
+class Search:
+    """A source of generated cases.
+
+    name: that of a suite in `chaos.sim.batch`, in lower case, unless the search runs tests.
+    weight: its share of the time. FOCUS_WEIGHT is added if the patch changes one of the packages in `focus`.
+    tests: the pytest node ID of its tests. Among all of `tests`, only those of `make fuzz` run.
+    """
+
+    name: str
+    weight: int
+    focus: tuple[str, ...]
+    tests: str = ""
+
+
+_PRIVACY = ("documents/declaration", "documents/deploy", "documents/views", "shard/reads")
+SEARCHES = (
+    Search("ordinary", 4, ("core", "raft", "session", "shard", "shardmap", "storage", "workers")),
+    Search("disasters", 2, ("archive", "core/archiving", "core/replicas", "overview", "placement", "restore")),
+    Search("fuzz", 3, ("client", "documents", "gateway", "http2", "node", "security", "transport"), "tests"),
+    Search("matrix", 0, _PRIVACY, "tests/chaos/privacy/test_matrix.py::test_all_pairs_keep_their_secrets"),
+    Search("prices", 0, ("documents/sandbox", "documents/state"), "tests/documents/prices"),
+    Search("privacy", 0, _PRIVACY),
+    Search("large", 0, ("gossip", "placement", "router")),
+)
+
+
+def schedule(files: Sequence[str]) -> dict[str, int]:
+    """The weights of the searches for a patch of these files, heaviest first."""
+    weights = {}
+    for search in SEARCHES:
+        is_focused = any(file.startswith(f"cluster/{package}/") for file in files for package in search.focus)
+        if weight := search.weight + FOCUS_WEIGHT * is_focused:
+            weights[search.name] = weight
+    return dict(sorted(weights.items(), key=lambda pair: -pair[1]))
+
+
+def closeness(test: str, files: Sequence[str]) -> int:
+    """How many directories a test's path shares with a patched file. `tests/` mirrors `cluster/`."""
+    own = PurePosixPath(test).parts[1:]
+    pairs = (zip(own, PurePosixPath(file).parts[1:], strict=False) for file in files)
+    return max(len(list(takewhile(lambda pair: pair[0] == pair[1], each))) for each in pairs)
