@@ -15,7 +15,7 @@ class Search:
     """A source of generated cases.
 
     name: that of a suite in `chaos.sim.batch`, in lower case, unless the search runs tests.
-    weight: its share of the time. FOCUS_WEIGHT is added if the patch changes one of the packages in `focus`.
+    weight: its share of the time. FOCUS_WEIGHT is added if the patch changes a package or module in `focus`.
     tests: the pytest node ID of its tests. Among all of `tests`, only those of `make fuzz` run.
     """
 
@@ -41,7 +41,7 @@ def schedule(files: Sequence[str]) -> dict[str, int]:
     """The weights of the searches for a patch of these files, heaviest first."""
     weights = {}
     for search in SEARCHES:
-        is_focused = any(file.startswith(f"cluster/{package}/") for file in files for package in search.focus)
+        is_focused = any(file.startswith((f"cluster/{name}/", f"cluster/{name}.py")) for file in files for name in search.focus)
         if weight := search.weight + FOCUS_WEIGHT * is_focused:
             weights[search.name] = weight
     return dict(sorted(weights.items(), key=lambda pair: -pair[1]))

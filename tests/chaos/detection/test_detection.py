@@ -97,7 +97,7 @@ def test_an_undo_changes_only_a_copy_and_must_apply(tmp_path):
 def test_every_search_exists():
     for search in SEARCHES:
         assert (ROOT / search.tests.partition("::")[0]).exists() if search.tests else simulation.suite_named(search.name)
-        assert all((ROOT / "cluster" / package).is_dir() for package in search.focus)
+        assert all((ROOT / f"cluster/{name}").is_dir() or (ROOT / f"cluster/{name}.py").exists() for name in search.focus)
 
 
 @pytest.mark.parametrize("failure", [FAILS, HANGS])
