@@ -138,7 +138,8 @@ def test_packages_import_only_what_the_wheel_depends_on() -> None:
     store = "cluster/node/object_store.py: obstore"
     traces = {each for each in strangers if ": opentelemetry" in each}
     assert {each.partition(":")[0] for each in traces} == {"cluster/client/traces.py", "cluster/node/span_export.py"}
-    assert strangers - traces == {"cluster/pytest_plugin.py: pytest", f"{store}.exceptions", f"{store}.store"}
+    in_checkout = {f"chaos/detection/generated.py: {name}" for name in ("hypothesis", "pytest")}  # it runs the tests
+    assert strangers - traces - in_checkout == {"cluster/pytest_plugin.py: pytest", f"{store}.exceptions", f"{store}.store"}
 
 
 def test_wheel_names_its_command_license_and_oldest_python(wheel: Path) -> None:
