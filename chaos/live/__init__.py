@@ -12,6 +12,7 @@ full_disks.py      a test that repeatedly fills and empties the nodes' disks: `m
 small_disks.py     the small tmpfs disks for that test
 routers.py         a test that repeatedly kills and replaces routers: `moot chaos routers`
 drill/             disaster recovery drills: `moot chaos drill`
+hooks.py           runs setup functions in node processes before they start
 history/           a black-box linearizability test under faults: `moot chaos history`
 viewers.py         a subprocess that runs many viewers, each with its own session
 tally.py           the document type for the soak and disk tests

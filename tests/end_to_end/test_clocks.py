@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from chaos.live.history import wall_clock
-from chaos.live.history.hooks import HookedLauncher
+from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
 from cluster.command_errors import Exit

@@ -6,9 +6,8 @@ clients.py         the concurrent clients that record the history
 callers.py         their two ways to reach the cluster: sessions, and single calls to a fixed node
 operations.py      the operations of a history
 nemesis.py         injects the faults, and confirms that each took effect
-hooks.py           runs setup functions in the node processes, namely those of:
-    wall_clock.py      a wall clock that another process can set
-    stale_reads.py     a planted bug, which the run must detect
+wall_clock.py      a wall clock that another process can set
+stale_reads.py     a planted bug, which the run must detect
 check.py           checks a history for linearizability
 exports.py         formats a history for Porcupine and Elle
 outside.py         runs Porcupine, if it is installed

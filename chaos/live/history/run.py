@@ -16,11 +16,11 @@ from chaos.live.history.callers import SPACE
 from chaos.live.history.check import check
 from chaos.live.history.clients import Clients
 from chaos.live.history.exports import elle_lines, porcupine_lines
-from chaos.live.history.hooks import HookedLauncher
 from chaos.live.history.nemesis import Nemesis
 from chaos.live.history.outside import ask_porcupine
 from chaos.live.history.report import page
 from chaos.live.history.result import Recording, Result
+from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster, NotReached
 from cluster.command_errors import CommandFailed
 from cluster.errors import ClusterError

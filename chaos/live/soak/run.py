@@ -7,15 +7,16 @@ import itertools
 import os
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from chaos.live import usage
+from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster, NotReached
+from chaos.live.soak import time_lapse
 from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample, Usage, append
-from chaos.live.soak.time_lapse import time_lapse
 from chaos.live.soak.verdict import SAMPLE_S
 from chaos.live.soak.workload import MIX, Workload
 from chaos.live.tasks import every_second, first_of
@@ -41,8 +42,10 @@ def run_soak(folder: Path, seconds: float, rate: float, on_second: Callable[[], 
     plan = Plan({kind: share * rate for kind, share in MIX.items()}, SURVIVORS)
     save(plan)
 
-    async def run(cluster: Path) -> int:
-        async with LiveCluster(cluster) as live:
+    async def run(launcher: HookedLauncher) -> int:
+        live = LiveCluster(folder.absolute() / "cluster")
+        live.local.launcher = launcher
+        async with live:
             await live.start_routers(ROUTERS)
             async with Workload(live) as load:
                 soak = _Soak(live, load, seconds, save)
@@ -50,8 +53,8 @@ def run_soak(folder: Path, seconds: float, rate: float, on_second: Callable[[], 
                 return await load.verify()
 
     try:
-        with time_lapse(folder):
-            save(Ending(verified=asyncio.run(run(folder.absolute() / "cluster"))))
+        with closing(HookedLauncher(folder.absolute() / "site", [time_lapse.apply])) as launcher:
+            save(Ending(verified=asyncio.run(run(launcher))))
     except* (NotReached, ClusterError, CommandFailed) as errors:
         first = errors.exceptions[0]
         save(Ending(failure=str(first) or repr(first)))

@@ -1,38 +1,24 @@
 """Makes nodes reach within minutes the steady state that normally takes days.
 
 Retention periods cannot be configured below a day, and the storage engine's caches take hours to fill. Until then, a healthy
-node grows just like one that leaks. Shorter periods are unsafe in production, so they are not settings: a `sitecustomize`
-module applies them in the nodes' processes.
+node grows just like one that leaks. Shorter periods are unsafe in production, so they are not settings: a hook
+applies them in the nodes' processes.
 """
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
 from typing import Final
 from unittest.mock import patch
 
 from cluster.core import old_history
 from cluster.core.config import CoreConfig
-from cluster.local.launcher import LAUNCHER
 from cluster.node import disk_space
 from cluster.node.assembly import core
 from cluster.storage import rocks
 from cluster.storage.rocks import MIB, RocksSettings
 
 KEPT_MS: Final = 30_000
-# Python only warns about an ordinary exception in this module.
-SITECUSTOMIZE: Final = f"""
-try:
-    from {__name__} import apply
-
-    apply()
-except Exception as error:
-    raise SystemExit(f"cannot shorten the retention periods: {{error!r}}")
-"""
 
 
 def apply() -> None:
@@ -43,16 +29,3 @@ def apply() -> None:
     patch.object(disk_space, "RocksSettings", small).start()
     patch.object(old_history, "EVERY_MS", KEPT_MS).start()
     patch.object(rocks, "SHRINK_PAUSE_MS", KEPT_MS).start()
-
-
-@contextmanager
-def time_lapse(folder: Path) -> Iterator[None]:
-    """Patch the nodes that are started within a `with` block. The module that does so is written to `folder`."""
-    (folder / "sitecustomize.py").write_text(SITECUSTOMIZE)
-    path = os.pathsep.join(filter(None, [str(folder.absolute()), os.environ.get("PYTHONPATH")]))
-    LAUNCHER.close()  # nodes are forks of the launcher, and inherit its modules
-    try:
-        with patch.dict(os.environ, PYTHONPATH=path):
-            yield
-    finally:
-        LAUNCHER.close()

@@ -5,8 +5,19 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
 from cluster.local.launcher import Child, Launcher
+
+# Python only warns about an ordinary exception in `sitecustomize`.
+_CALL: Final = """
+try:
+    from {module} import {name}
+
+    {name}()
+except Exception as error:
+    raise SystemExit(f"{module}.{name} failed: {{error!r}}")
+"""
 
 
 class HookedLauncher(Launcher):
@@ -16,7 +27,7 @@ class HookedLauncher(Launcher):
         super().__init__()
         self._site = site
         site.mkdir()
-        calls = (f"from {hook.__module__} import {hook.__name__}\n{hook.__name__}()\n" for hook in hooks)
+        calls = (_CALL.format(module=hook.__module__, name=hook.__name__) for hook in hooks)
         (site / "sitecustomize.py").write_text("".join(calls), "utf-8")
 
     def start(
