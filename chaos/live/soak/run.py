@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -22,6 +22,7 @@ from chaos.live.soak.workload import MIX, Workload
 from chaos.live.tasks import every_second, first_of
 from cluster.command_errors import CommandFailed, WrongUsage
 from cluster.errors import ClusterError
+from cluster.local.local_cluster import LocalNode
 
 ROUTERS: Final = 2
 SURVIVORS: Final = ["n1", "r1"]
@@ -42,8 +43,8 @@ def run_soak(folder: Path, seconds: float, rate: float, on_second: Callable[[], 
     plan = Plan({kind: share * rate for kind, share in MIX.items()}, SURVIVORS)
     save(plan)
 
-    async def run(launcher: HookedLauncher) -> int:
-        live = LiveCluster(folder.absolute() / "cluster")
+    async def run(cluster: Path, launcher: HookedLauncher) -> int:
+        live = LiveCluster(cluster)
         live.local.launcher = launcher
         async with live:
             await live.start_routers(ROUTERS)
@@ -54,7 +55,7 @@ def run_soak(folder: Path, seconds: float, rate: float, on_second: Callable[[], 
 
     try:
         with closing(HookedLauncher(folder.absolute() / "site", [time_lapse.apply])) as launcher:
-            save(Ending(verified=asyncio.run(run(launcher))))
+            save(Ending(verified=asyncio.run(run(folder.absolute() / "cluster", launcher))))
     except* (NotReached, ClusterError, CommandFailed) as errors:
         first = errors.exceptions[0]
         save(Ending(failure=str(first) or repr(first)))
@@ -83,6 +84,7 @@ class _Soak:
         """Inject one fault at a time, and return when the time is up."""
         live = self._live
         freeze = partial(live.freeze, seconds=OUTAGE_S)
+        faults: list[tuple[Callable[[LocalNode], Awaitable[object]], str]]
         faults = [(live.kill, "n2"), (live.kill, "r2"), (freeze, "n1"), (live.stop, "n3"), (freeze, "r1"), (live.kill, "n3")]
         rest_s = min(REST_S, self._seconds / len(faults) / 2)
         for inject, name in itertools.cycle(faults):
