@@ -43,6 +43,7 @@ from cluster.restore.restore_source import (
     LogSegment,
     RestoreSource,
     entries_after,
+    forks_before_split,
     has_happened,
     lineage_at,
     may_overwrite,
@@ -327,17 +328,22 @@ class Catalog:
         """Record that a shard was recovered after the target time, from a log that ended at `last`.
 
         The shard then ends in the previous timeline, if that is longer than the log, may differ from it, or has commands after
-        the target time.
+        the target time. A child's previous timeline includes its parent's log up to the split.
         """
         lines = {(shard, number): line for number, line in sorted(self.lines.of(shard).items())}
         later = {key: line for key, line in lines.items() if line.lineage.fork > last and not self._has_begun(line.lineage)}
         before = [line for key, line in lines.items() if key not in later]
-        if not before or not later:
-            return
-        differs = may_overwrite(later[min(later)], before[-1])
-        if differs or any(each.last > last or each.time_ms > self.at_ms for each in before[-1].segments):
-            for key, line in later.items():
-                self.cuts[key] = min(self.cuts.get(key, last), LogIndex(line.lineage.fork - 1))
+        ended = [key for key, line in later.items() if self._lost_split(shard, line.lineage, last)]
+        if before and later:
+            differs = may_overwrite(later[min(later)], before[-1])
+            if differs or any(each.last > last or each.time_ms > self.at_ms for each in before[-1].segments):
+                ended = list(later)
+        for key in ended:
+            self.cuts[key] = min(self.cuts.get(key, last), LogIndex(later[key].lineage.fork - 1))
+
+    def _lost_split(self, shard: ShardId, lineage: Lineage, last: LogIndex) -> bool:
+        """Whether a timeline descends from a recovery at `last` that preceded the shard's split in the log."""
+        return last + 1 in lineage.forks and forks_before_split(self.divisions, shard, lineage.until(LogIndex(last + 1)))
 
     def is_later_dead_end(self, shard: ShardId, lineage: Lineage) -> bool:
         """Whether a timeline began after the target time, and a newer one does not descend from it."""

@@ -22,6 +22,7 @@ from cluster.restore.restore_source import Base, LogSegment, RestoreSource, entr
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import decode_entry
 from cluster.shardmap.hashing import key_hash
+from cluster.storage.keys import INDEX_MAX
 
 
 def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> list[LeftOut]:
@@ -80,6 +81,15 @@ class _Audit:
         self._mapped = set() if metadata.shard_map is None else {each.shard for each in metadata.shard_map.shards}
         self._recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
         self._recorded_forks = {row.last_index + 1 for each in metadata.recoveries for row in each.shards}
+        self._early_forks = list(self._find_early_forks()) if catalog.at_ms < math.inf else []
+
+    def _find_early_forks(self) -> Iterator[tuple[ShardId, LogIndex]]:
+        """Yield the forks at which a recovery after the target time may have cut a source off from an ancestor's entries."""
+        for source, past in self._sources:
+            split = max([each.at for each in self._catalog.divisions.get(source, ())], default=math.inf)
+            for fork, number in _branches(past.lineage):
+                if fork <= split and ((number + 1) * 1000 > self._catalog.at_ms or fork not in self._recorded_forks):
+                    yield source, fork
 
     def only_in(self, base: Base) -> Iterator[LeftOut]:
         """Yield a summary for each restored shard that lacks unlogged entries of a base. `omitted` covers logged ones."""
@@ -130,31 +140,36 @@ class _Audit:
 
     def _doubtful(self, shard: ShardId) -> Iterator[LogSegment]:
         """Yield the segments that must be read."""
-        lines = self._catalog.lines.of(shard)
+        lines, inherited = self._catalog.lines.of(shard), self._last_inherited(shard)
         for number, line in lines.items():
             may_be_wider = number > 0 and (self._has_overlaps or number < max(lines))  # than the restored shard
             entries = [each for chain in line.chains() for each in chain]
             for segment in entries_after(entries, self._last_copy(shard, line.lineage)):
                 is_whole = _includes(self._pasts.get(shard), segment.line, segment.last)
-                if segment.time_ms and (not is_whole or may_be_wider):
+                if segment.time_ms and (not is_whole or may_be_wider or segment.last > inherited):
                     yield segment
                 if segment.time_ms > self._catalog.at_ms:
                     break
 
+    def _last_inherited(self, shard: ShardId) -> int:
+        """Return the index after which a shard's descendants may lack entries that the shard itself restores."""
+        return min([fork - 1 for source, fork in self._early_forks if source > shard], default=INDEX_MAX)
+
     def _last_copy(self, shard: ShardId, lineage: Lineage) -> int:
         """Return the index up to which a timeline repeats entries that are restored, or audited in an earlier timeline."""
+        covered = [line.logged for number, line in self._catalog.lines.of(shard).items() if number < lineage.line]
         if shard in self._pasts and (self._catalog.at_ms == math.inf or lineage.line in self._pasts[shard].lineage.numbers):
-            return lineage.fork
-        earlier = [line.logged for number, line in self._catalog.lines.of(shard).items() if number < lineage.line]
-        return min(lineage.fork, max(earlier, default=0))
+            covered.append(LogIndex(self._last_inherited(shard)))
+        return min(lineage.fork, max(covered, default=0))
 
     def _is_accounted_for(self, segment: LogSegment, index: LogIndex, time_ms: int, at: int) -> bool:
         """Whether a command for the hash `at` is restored, or was abandoned by a recovery."""
         source, past = self._sources[bisect_right(self._starts, at) - 1]
-        is_from_ancestor = source < segment.shard  # its entry at the same index is a different one
-        if not is_from_ancestor and _includes(past, segment.line, index):
-            return True
         lineage = self._catalog.lines[segment.shard, segment.line].lineage
+        # An ancestor has a different entry at this index. So may a descendant, whose timeline of this number can fork earlier.
+        is_same_log = source == segment.shard or (source > segment.shard and index >= lineage.fork)
+        if is_same_log and _includes(past, segment.line, index):
+            return True
         if index < lineage.fork and _includes(past, lineage.until(index).line, index):
             return True  # a child that was loaded from its parent's log ships those entries again
         return self._is_abandoned(segment.shard, segment.line, time_ms, source, past)

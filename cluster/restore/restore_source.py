@@ -499,10 +499,19 @@ def lineage_at(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: C
     for number, lineage in sorted((born | own).items(), reverse=True):
         cut = cuts.get((shard, number), INDEX_MAX)
         # A survivor ships entries from before its fork again. They substitute for an earlier timeline that is not archived.
-        began_later = cut < lineage.fork and any(lineage.until(cut).line <= earlier < number for earlier in own)
+        began_later = cut < lineage.fork and (
+            any(lineage.until(cut).line <= earlier < number for earlier in own) or forks_before_split(divisions, shard, lineage)
+        )
         if not began_later and not _is_split_off_later(divisions, shard, lineage, cuts):
             return lineage
     return None
+
+
+def forks_before_split(divisions: Divisions, shard: ShardId, lineage: Lineage) -> bool:
+    """Whether a recovery continued a child from an ancestor's log that ended before the child's archived split."""
+    return not origins(divisions, shard, lineage) and any(
+        each.born is not None and each.born.line < lineage.line and lineage.fork <= each.at for each in divisions.get(shard, ())
+    )
 
 
 def origins(divisions: Divisions, shard: ShardId, lineage: Lineage) -> list[Division]:

@@ -222,6 +222,23 @@ def test_a_split_without_voters_narrows_the_parent_and_is_no_origin() -> None:
     assert path(bucket.past(2)) == [(1, 0, 1, 14), (1, 0, 15, 15), (2, 0, 16, 20)]
 
 
+@pytest.mark.parametrize("recoveries", ["one", "another before", "another after"])
+def test_a_later_recovery_from_before_a_split_does_not_hide_the_entries_that_a_child_inherited(recoveries: str) -> None:
+    bucket, lineage = Bucket(), UNFORKED.forked(2, SECOND)
+    log(bucket, 1, 8)
+    split(bucket, 9)
+    log(bucket, 2, 3, lineage, shard=2, payload=b"", day=2)
+    expected = [(1, 0, 1, 8), (1, 0, 9, 9)]
+    if recoveries == "another before":
+        log(bucket, 10, 11, UNFORKED.forked(11, FIRST), shard=2, payload=b"")
+        expected.append((2, FIRST, 10, 11))
+    elif recoveries == "another after":
+        log(bucket, 4, 20, lineage.forked(20, SECOND + 1), shard=2, payload=b"", day=2)
+    catalog = read_catalog(Archive(bucket, CLUSTER), at_ms=NOON_MS + 1_000)
+    catalog.note_later_recovery(2, 1)
+    assert path(catalog.pasts()[0][2]) == expected
+
+
 def test_shard_ids_may_jump() -> None:
     bucket = Bucket()
     log(bucket, 1, 14)

@@ -7,6 +7,7 @@ import pytest
 from chaos.sim.batch import DISASTERS
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
+from cluster.restore.catalog import Catalog
 from tests.seeds import first_seed, fuzz_seed
 
 pytestmark = pytest.mark.slow
@@ -26,6 +27,7 @@ FOUND = {
     7810041: "entries after a gap hid those that a survivor had shipped from before its fork",
     7810053: "a shard lost its newest base when its earlier state became the best source of its child",
     7810059: "the search for an ancestor that covers a range gave up the bases of the shards in between",
+    7820071: "a restore followed a later recovery that had continued a child from before its split",
 }
 """The regression seeds, each with the bug that it found."""
 
@@ -34,4 +36,11 @@ FOUND = {
 @pytest.mark.parametrize("seed", FOUND)
 def test_a_regression_seed_passes(seed):
     outcome = run(DISASTERS.draw(seed))
+    assert not outcome.failed, "\n".join(failure_lines(outcome, suite=DISASTERS))
+
+
+@pytest.mark.extended
+def test_the_audit_reports_entries_that_a_parent_restores_and_its_child_lacks(monkeypatch):
+    monkeypatch.setattr(Catalog, "_lost_split", lambda *arguments: False)
+    outcome = run(DISASTERS.draw(7820071))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=DISASTERS))
