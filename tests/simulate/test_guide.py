@@ -62,6 +62,8 @@ def files_of(page: Path, folder: Path) -> list[Path]:
             written[-1].parent.mkdir(exist_ok=True)
             written[-1].write_text(block)
     for project, template in NEW.findall(page.read_text()):
+        if template == Template.PARTY:  # it has no Python
+            continue
         path, content = next(iter(project_files(project, Template(template)).items()))
         written.append(folder / path)
         written[-1].parent.mkdir(exist_ok=True)
