@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from chaos.checkers.guests import check_admission, check_points
+from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
-from chaos.sim.final_phase import FinalPhase
+from chaos.sim.final_phase import WITHIN_MS, FinalPhase
 from chaos.sim.purges import allows_extra_phase
 from chaos.sim.randomness import Streams
 from cluster.documents.deploy.bundle import from_source
@@ -46,12 +47,17 @@ class Guests(FinalPhase):
     def run(self) -> None:
         """Run the phase. Raises Violation."""
         self._world.dismiss_workloads()
+        index = 0
         for version, admitted in enumerate((True, False, True), 1):
             self._deploy_version(version, guests=admitted)
             if version == 1:
                 self._ask(Kind.CREATE, KEY, b"{}")
+            else:
+                self._await_upgrade(index)
             self._play(admitted=admitted)
-            check_points(msgspec.json.decode(self._ask(Kind.READ, KEY, b"").payload)["points"], self._points)
+            read = self._ask(Kind.READ, KEY, b"")
+            check_points(msgspec.json.decode(read.payload)["points"], self._points)
+            index = read.index
         self._world.marks["guests_adopted"] += 1
 
     def _deploy_version(self, version: int, *, guests: bool) -> None:
@@ -63,6 +69,15 @@ class Guests(FinalPhase):
             return [f"{name} lags" for name, space in known.items() if space is None or space.deployments < version]
 
         self._await(lagging)
+
+    def _await_upgrade(self, index: int) -> None:
+        """Read until the document has passed `index`. It keeps its old code until a majority has compiled the new one."""
+        world = self._world
+        deadline_ms = world.now_ms + WITHIN_MS
+        while self._ask(Kind.READ, KEY, b"").index == index:
+            if world.now_ms > deadline_ms:
+                raise Violation("guests", f"the document was not upgraded within {WITHIN_MS:.0f} ms")
+            world.run_until(world.now_ms + 100.0)
 
     def _play(self, *, admitted: bool) -> None:
         for guest in map(guest_of, TOKENS):
