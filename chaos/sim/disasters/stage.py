@@ -347,8 +347,12 @@ class Stage:
         keys = [self.key_in(shard)]
         await self.write(keys)
         await self.ship()  # so that the stalled upload contains none of the following entries
+        stalled = (await self.leader(shard)).core.replicas[shard].applied
         await self.write(keys, times=BACKLOG_COMMANDS)
         await self.housekeep()
+        # The seed decides how many entries a log retains, and how often it is truncated.
+        while (await self.leader(shard)).core.replicas[shard].raft.snapshot.index <= stalled:
+            await self.write(keys)
 
     async def housekeep(self) -> None:
         """Wait for the nodes' housekeeping, which truncates logs that exceed the archive's backlog limit and starts bases."""

@@ -28,6 +28,7 @@ FOUND = {
     7810053: "a shard lost its newest base when its earlier state became the best source of its child",
     7810059: "the search for an ancestor that covers a range gave up the bases of the shards in between",
     7820071: "a restore followed a later recovery that had continued a child from before its split",
+    7830082: "an episode waited for a gap, but had written fewer entries than the log retains",
 }
 """The regression seeds, each with the bug that it found."""
 

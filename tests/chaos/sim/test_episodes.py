@@ -14,7 +14,7 @@ import pytest
 from chaos.mutants import disasters, restores
 from chaos.mutants.meant import MEANT
 from chaos.sim.batch import DISASTERS, SCRIPTED
-from chaos.sim.disasters.plan import Scripted
+from chaos.sim.disasters.plan import BACKLOG_COMMANDS, Scripted
 from chaos.sim.disasters.traffic import Traffic
 from chaos.sim.report import failure_lines, verdict
 from chaos.sim.run import run
@@ -132,6 +132,14 @@ def test_an_episode_expects_only_what_survives_while_random_clients_write(episod
     monkeypatch.setattr(Traffic, "_change", AsyncMock())  # random moves would only prolong the repair
     scenario = SCRIPTED[episode].draw(seed)
     outcome = run(replace(scenario, disasters=replace(scenario.disasters, busy=True)))
+    assert not outcome.failed, verdict(outcome)
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_an_episode_gets_its_gap_although_the_log_retains_many_entries():
+    scenario = SCRIPTED["stale-range-beside-gap"].draw(first_seed())
+    outcome = run(replace(scenario, limits=replace(scenario.limits, kept_entries=2 * BACKLOG_COMMANDS)))
     assert not outcome.failed, verdict(outcome)
 
 
