@@ -1,4 +1,4 @@
-"""Checks cron alarms against the documented rule for gaps and overlaps. The expected firings are written out by hand."""
+"""Checks cron alarms against the documented rule for gaps and overlaps. The expected firings are listed, not computed."""
 
 from __future__ import annotations
 

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 SHARE: Final = 0.05
 SOURCE: Final = Path(__file__).parent / "documents" / "belfry.py"
 HALF_HOUR: Final = timedelta(minutes=30)
+SETTLING_MS: Final = 3_000.0
+"""Heartbeat replies that are in flight during a skip report the old time, which leaders then use until the next round."""
 
 
 def has_local_time(scenario: Scenario) -> bool:
@@ -43,6 +45,7 @@ class LocalTime(FinalPhase):
         self._deploy(SOURCE)
         for night, firings in NIGHTS.items():
             self._skip_to(night)
+            self._world.run_until(self._world.now_ms + SETTLING_MS)
             self._ask(Kind.CREATE, str(night.date()), b"{}")
             for half_hours in range(1, len(firings) + 1):
                 self._skip_to(night + half_hours * HALF_HOUR)
