@@ -11,7 +11,6 @@ from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.ids import is_router
 from cluster.shard.model.traces import Traces
-from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.replica import ShardReplica
 
 if TYPE_CHECKING:
@@ -19,8 +18,8 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
 
 _CONTAINERS = (dict, list, tuple, set, frozenset, deque)
-_SKIPPED = (ShardReplica, DocumentCache, Traces)
-"""`chaos.checkers.orphans` checks the replicas and their documents, and the tables of traces evict their oldest entries."""
+_SKIPPED = (ShardReplica, Traces)
+"""`chaos.checkers.orphans` checks the replicas, and the tables of traces evict their oldest entries."""
 
 
 class Routers(Checker):

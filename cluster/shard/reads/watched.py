@@ -13,6 +13,7 @@ from collections.abc import Hashable, Iterator
 from itertools import chain
 
 from cluster.documents.runtime import Instance, Projection
+from cluster.empty import NO_ENTRIES
 from cluster.errors import InvalidArguments
 from cluster.ids import NodeId, Principal
 from cluster.shard.messages.ready import StreamKey
@@ -38,8 +39,8 @@ class WatchedDocument:
     before that position, so no patch can start from those positions.
     shown: the presence values, or None if the document type has no presence field.
     told: whether the document tracks, or has tracked, connections.
-    unheard: the nodes that have viewers of this document and that became unresponsive before the document began to track
-    connections. These nodes may have recovered since.
+    unheard: the open watches whose gateways became unresponsive before the document began to track connections. These gateways
+    may have recovered since.
     viewers: the viewers that are served individually.
     members: the viewers in watch groups.
     crowds: the watch groups, by node and view.
@@ -84,7 +85,7 @@ class WatchedDocument:
         self.projections: dict[Sight, tuple[int, int, Projection]] = {}
         self.shown = _shown_in(live.instance)
         self.told = live.instance is not None and live.instance.connections is not None
-        self.unheard: tuple[NodeId, ...] = ()
+        self.unheard: dict[tuple[StreamKey, int], None] = NO_ENTRIES
 
     def follow(self, live: LiveDocument) -> None:
         """Bind to the document's current in-memory object, and register as its watchers."""
