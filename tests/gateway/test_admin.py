@@ -49,6 +49,14 @@ async def test_only_a_recovery_may_send_the_log_entry_of_the_largest_import() ->
     assert info_of(error).reason == "TOO_LARGE"
 
 
+async def test_a_recovery_may_send_a_checkpoint_that_is_larger_than_the_largest_state() -> None:
+    body = bytes(imports.STATE_BYTES_MAX + 1024 * 1024)  # a checkpoint also holds sessions
+    async with serving() as caller:
+        request = admin_pb2.InstallArchivedRequest(records=[{"name": b"a", "body": body}])
+        await caller.unary("InstallArchived", request, admin_pb2.InstallArchivedResponse, service=ADMIN)
+        assert [len(fields["records"][0]["body"]) for _, fields in caller.backend.admin_calls] == [len(body)]
+
+
 async def test_a_caller_can_name_the_node_that_is_to_answer() -> None:
     request, metadata = admin_pb2.GetStatusRequest(), (*ALICE, ("moot-node", "n2"))
     async with serving() as caller:

@@ -72,7 +72,7 @@ def differences(ours, theirs, *ignored):
     return [line for line in found if not any(pattern.search(line) for pattern in ignored)][:20]
 
 
-@pytest.mark.parametrize("version", share(OTHERS[::-1], 1))
+@pytest.mark.parametrize("version", share(OTHERS[::-1], 2))
 def test_new_code_has_the_same_outcomes_under_another_python(outcomes, version):
     ours, theirs = (outcomes(each, FORMAT, first_seed()) for each in (OWN, version))
     assert differences(ours, theirs) == []
