@@ -20,7 +20,7 @@ def history(
     seconds: Annotated[
         int, typer.Option("--seconds", help="How long to inject faults. Every kind is tried at least once.", min=1, max=600)
     ] = 60,
-    out: Annotated[Path, typer.Option("--out", help="New or empty directory for the results.")] = Path("moot-history"),
+    out: Annotated[Path, typer.Option("--output", help="New or empty directory for the results.")] = Path("moot-history"),
     plant_stale_read: Annotated[
         bool, typer.Option("--plant-stale-read", help="Plant a bug that serves stale reads. The run must then fail.")
     ] = False,
@@ -40,7 +40,7 @@ def history(
     Exit codes: 0 passed. 1 the history is not linearizable, or the cluster did not recover. 2 invalid usage. 5 inconclusive,
     for example because a kind of fault never took effect.
 
-    Example: moot chaos history --seconds 120; moot chaos history --plant-stale-read --out planted
+    Example: moot chaos history --seconds 120; moot chaos history --plant-stale-read --output planted
     """
     program = shutil.which(porcupine or "moot-porcupine")
     if porcupine and program is None:
@@ -63,7 +63,7 @@ def _prepare(out: Path) -> None:
         out.mkdir(parents=True, exist_ok=True)
         if any(out.iterdir()):
             raise WrongUsage(
-                f"{out} is not empty", state="nothing was started", next_step="choose another directory: --out DIR"
+                f"{out} is not empty", state="nothing was started", next_step="choose another directory: --output DIR"
             )
         tempfile.TemporaryFile(dir=out).close()
     except OSError as error:

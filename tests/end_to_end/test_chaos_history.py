@@ -9,7 +9,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def test_the_history_is_linearizable_under_every_kind_of_fault(tmp_path):
-    done = called("chaos", "history", "--seconds", "1", "--out", str(tmp_path), "--json", cwd=tmp_path)
+    done = called("chaos", "history", "--seconds", "1", "--output", str(tmp_path), "--json", cwd=tmp_path)
     assert done.code == 0, done.out
     assert {fault["kind"] for fault in done.json["faults"] if fault["confirmed"]} == set(KINDS)
     operations = sum(done.json["operations"].values())
@@ -18,6 +18,6 @@ def test_the_history_is_linearizable_under_every_kind_of_fault(tmp_path):
 
 
 def test_a_planted_stale_read_fails_the_run(tmp_path):
-    done = called("chaos", "history", "--seconds", "1", "--out", str(tmp_path), "--plant-stale-read", "--json", cwd=tmp_path)
+    done = called("chaos", "history", "--seconds", "1", "--output", str(tmp_path), "--plant-stale-read", "--json", cwd=tmp_path)
     assert (done.code, done.json["checker"]) == (1, "not linearizable"), done.out
     assert "does not fit" in (tmp_path / "report.html").read_text("utf-8")

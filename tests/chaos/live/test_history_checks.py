@@ -155,7 +155,7 @@ def test_only_an_explicit_outside_verdict_counts(tmp_path, script, verdict):
     assert ask_porcupine("sh", tmp_path / "script").verdict.value == verdict
 
 
-@pytest.mark.parametrize("arguments", [("--out", "."), ("--out", "kept"), ("--porcupine", "./kept"), ("--seconds", "0")])
+@pytest.mark.parametrize("arguments", [("--output", "."), ("--output", "kept"), ("--porcupine", "./kept"), ("--seconds", "0")])
 def test_bad_arguments_change_nothing(tmp_path, arguments):
     (tmp_path / "kept").touch()
     assert called("chaos", "history", *arguments, cwd=tmp_path).code == 2
