@@ -232,6 +232,8 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     newest_ms = catalog.newest_ms
     left_out = audited(archive, catalog, ending._replace(latest=fullest), system.metadata)
     hidden = hidden_from_restore(catalog, pasts)
+    for shard in catalog.before_gaps.keys() & ending.latest.pasts.keys():  # so far, these times are upper bounds
+        catalog.before_gaps[shard] = min(catalog.before_gaps[shard], newest_restored_ms(archive, ending.latest.pasts[shard]))
     # The two checks above skip the shards in `before_gaps`, and must not skip these.
     catalog.before_gaps = short_of_target(archive, catalog, ending.latest, system.metadata) | catalog.before_gaps
     if left_out or catalog.before_gaps:

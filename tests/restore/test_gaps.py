@@ -46,6 +46,24 @@ def test_only_the_shard_with_the_gap_ends_before_it() -> None:
     assert cluster.plan(before_gaps=True).catalog.before_gaps == {PARENT: pytest.approx(until_ms, abs=500)}
 
 
+def test_a_child_that_ends_at_its_split_is_not_dated_by_later_entries_in_the_same_log_object() -> None:
+    cluster = Cluster()
+    cluster.store.refuses = lambda name: True
+    cluster.add(8, HIGH)
+    cluster.split()
+    split_ms = cluster.world.wall_ms
+    cluster.store.run(1_000)
+    cluster.add(9, LOW, HIGH)
+    cluster.store.refuses = lambda name: False
+    cluster.store.run(10_000)
+    last = cluster.last(CHILD)
+    cluster.add(10, HIGH)
+    cluster.drop(lambda part: part.shard == CHILD and part.last <= last)
+    forget_bases(cluster.store, CHILD)
+    assert cluster.restored(before_gaps=True) == [[7, 9], [7, 8]]
+    assert cluster.plan(before_gaps=True).catalog.before_gaps[CHILD] <= split_ms
+
+
 def test_a_split_after_a_gap_is_undone() -> None:
     cluster = Cluster()
     last = cluster.last()

@@ -29,6 +29,7 @@ FOUND = {
     7810059: "the search for an ancestor that covers a range gave up the bases of the shards in between",
     7820071: "a restore followed a later recovery that had continued a child from before its split",
     7830082: "an episode waited for a gap, but had written fewer entries than the log retains",
+    7860042: "a plan dated the end of a child by entries that its parent had logged after the split",
 }
 """The regression seeds, each with the bug that it found."""
 
