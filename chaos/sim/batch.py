@@ -12,8 +12,9 @@ from functools import partial
 from itertools import islice
 
 from chaos.sim.coverage import DISASTER_MARKS, MARKS
-from chaos.sim.disasters.draw import draw_disasters, draw_episode
+from chaos.sim.disasters.draw import draw_composed, draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
+from chaos.sim.disasters.plan import Action
 from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance
 from chaos.sim.privacy.draw import draw_privacy
 from chaos.sim.privacy.paths import PAIRS
@@ -53,6 +54,7 @@ class Suite:
 
 ORDINARY = Suite(draw, "", tuple(MARKS))
 DISASTERS = Suite(draw_disasters, "--disasters", DISASTER_MARKS)
+COMPOSED = Suite(draw_composed, "--composed", ("recoveries", "restores", *[action.mark for action in Action]))
 LARGE = Suite(draw_large, "--large", LARGE_MARKS)
 PRIVACY = Suite(draw_privacy, "--privacy", PAIRS, exhaustive=True)
 SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("episodes",)) for name in EPISODES}

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from cluster.config import InitialNode
-from cluster.gossip.config import GossipConfig
 from cluster.gossip.core import Gossip
 from cluster.gossip.effects import (
     Datagram,
@@ -71,7 +70,7 @@ class SimulatedGossip:
             address=Address(own.host, own.gossip_port, own.peer_port, own.client_port),
             tags=Tags("", zone),
             seeds=tuple((peer.host, peer.gossip_port) for peer in known if peer.node_id != node.name),
-            config=GossipConfig(),
+            config=node.world.gossip_config,
             source=node.world.streams.named(f"gossip/{node.name}"),
             now_ms=self._now_ms,
         )

@@ -116,6 +116,7 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.runtime import Program, Settings
 from cluster.errors import CodeMissing, StorageDamaged
+from cluster.gossip.config import GossipConfig
 from cluster.ids import NodeId, Principal, ShardId, Term, is_router
 from cluster.node import admin
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
@@ -178,6 +179,7 @@ class World:
     """
 
     node_type = SimulatedNode
+    gossip_config = GossipConfig()
 
     def __init__(self, scenario: Scenario) -> None:
         if scenario.authored is None and scenario.disasters is None and scenario.privacy is None:  # these have their own code

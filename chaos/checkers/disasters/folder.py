@@ -12,14 +12,18 @@ if TYPE_CHECKING:
 
 
 class Folder:
-    """A read-only copy of one cluster's archive, optionally without some objects. Reading it consumes no random numbers."""
+    """A read-only copy of one cluster's archive, optionally without some objects. Reading it consumes no random numbers.
 
-    def __init__(self, bucket: Bucket, cluster: str, without: Iterable[str] = ()) -> None:
+    corrupt: the objects that are truncated.
+    """
+
+    def __init__(self, bucket: Bucket, cluster: str, without: Iterable[str] = (), corrupt: Iterable[str] = ()) -> None:
         self._keys = bucket.keys
         folder = f"{cluster}/"
         self._objects = {path.removeprefix(folder): body for path, body in bucket.objects.items() if path.startswith(folder)}
         for name in without:
             self._objects.pop(name, None)
+        self._objects |= {name: self._objects[name][:-5] for name in corrupt}
 
     def names(self, prefix: str) -> list[str]:
         return sorted([name for name in self._objects if name.startswith(prefix)])

@@ -41,12 +41,19 @@ NEAR_MS = (0, 0, 100, 1_000)
 
 
 class Trial(NamedTuple):
-    """A restore to `at_ms` from the objects that a cluster had uploaded by `lost_ms`. Both are Unix times."""
+    """A restore to `at_ms` from the objects that a cluster had uploaded by `lost_ms`. Both are Unix times.
+
+    missing: the earlier objects that had not arrived by then, or that the store has lost.
+    corrupt: the objects that the store has damaged.
+    """
 
     cluster: str
-    at_ms: int
+    at_ms: float
     lost_ms: int
     latest: bool
+    before_gaps: bool = True
+    missing: tuple[str, ...] = ()
+    corrupt: tuple[str, ...] = ()
 
 
 class _Copy(NamedTuple):
@@ -62,26 +69,26 @@ class Targets:
 
     def __init__(self, world: DisasterWorld) -> None:
         self._world = world
-        self._uploaded_ms: dict[str, dict[str, int]] = {}
+        self.uploaded_ms: dict[str, dict[str, int]] = {}
         """The Unix time of each upload, by cluster and object name."""
 
     def archived(self, name: str) -> None:
         """Record that an object has just been uploaded."""
         cluster, _, newest = next(reversed(self._world.stores.bucket.objects), "").partition("/")
         if newest == name:
-            self._uploaded_ms.setdefault(cluster, {})[name] = self._world.true_wall_ms
+            self.uploaded_ms.setdefault(cluster, {})[name] = self._world.true_wall_ms
 
     def check(self) -> None:
         """Run the trials. All kinds of moment are equally likely, however few moments they have."""
         source = self._world.streams.named("disasters/targets")
-        archives = [_Contents(self._world, *each) for each in self._uploaded_ms.items()]
+        archives = [Contents(self._world, *each) for each in self.uploaded_ms.items()]
         kinds = [(contents, moments) for contents in archives for moments in contents.moments() if moments]
         source.shuffle(kinds)
         for contents, moments in (kinds * TRIALS)[:TRIALS]:
             contents.check(contents.trial_near(*source.choice(moments), source))
 
 
-class _Contents:
+class Contents:
     """The acknowledged commands in one cluster's archive, and the objects that contain them."""
 
     def __init__(self, world: DisasterWorld, cluster: str, uploaded_ms: dict[str, int]) -> None:
@@ -159,16 +166,35 @@ class _Contents:
 
     def check(self, trial: Trial) -> None:
         """Raise a Violation if the plan of a trial omits a command silently."""
-        world = self._world
-        hidden = {name for name, at_ms in self._uploaded_ms.items() if at_ms > trial.lost_ms}
-        archive = Archive(Folder(world.stores.bucket, self._cluster, hidden), self._cluster)
         try:
-            plan = plan_restore(archive, trial.at_ms, latest=trial.latest, before_gaps=True, read_files=False)
+            plan = self.plan(trial)
         except (ArchiveDamaged, InvalidRequest):
             return
+        self.check_plan(trial, plan)
+
+    def plan(self, trial: Trial) -> Plan:
+        """Plan the restore of a trial. Raises the errors of `plan_restore`."""
+        folder = Folder(self._world.stores.bucket, self._cluster, self._absent(trial), trial.corrupt)
+        archive = Archive(folder, self._cluster)
+        return plan_restore(archive, trial.at_ms, latest=trial.latest, before_gaps=trial.before_gaps, read_files=False)
+
+    def _absent(self, trial: Trial) -> set[str]:
+        return {name for name, at_ms in self._uploaded_ms.items() if at_ms > trial.lost_ms}.union(trial.missing)
+
+    def restored(self, plan: Plan) -> Iterator[tuple[str, Acknowledged]]:
+        """Yield the commands that a plan restores, each with the key of its document."""
+        for key, commands in self._world.journals.commands.items():
+            past = plan.pasts[_shard_of(plan, key)]
+            yield from [(key, each) for each in commands if self._restores(past, each, self._copies.get(each, []))]
+
+    def check_plan(self, trial: Trial, plan: Plan) -> None:
+        """Like `check`, for a trial that is already planned."""
+        world = self._world
+        hidden = self._absent(trial).union(trial.corrupt)
+        hidden |= {base.end for base in map(parse_base_name, hidden) if base is not None}
         world.marks["targets_checked"] += 1
         for key, commands in world.journals.commands.items():
-            shard = next(each.shard for each in plan.others if each.start <= key_hash(SPACE, key) < each.end)
+            shard = _shard_of(plan, key)
             for command in () if plan.omits(DocumentId(SPACE, key)) else commands:
                 copies = [each for each in self._copies.get(command, ()) if each.name not in hidden]
                 if not copies or command.wall_ms > trial.at_ms or self._restores(plan.pasts[shard], command, copies):
@@ -188,6 +214,10 @@ class _Contents:
                 return True
             read.add((name.end, name.shard))
         return any((each.name, each.shard) in read for each in copies)
+
+
+def _shard_of(plan: Plan, key: str) -> ShardId:
+    return next(each.shard for each in plan.others if each.start <= key_hash(SPACE, key) < each.end)
 
 
 def _reported_from_ms(plan: Plan, shards: set[ShardId]) -> float:

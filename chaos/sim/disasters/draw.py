@@ -1,15 +1,17 @@
-"""Generates the scenario for a seed with random disasters, or for a single episode."""
+"""Generates the scenario for a seed with random or composed disasters, or for a single episode."""
 
 from __future__ import annotations
 
 import math
 import random
+from collections.abc import Iterator
 from dataclasses import replace
 
 from chaos.sim import faults
 from chaos.sim.bounds import Bound
 from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, SMALL_LOGS, TINY_LOGS
 from chaos.sim.disasters.plan import (
+    Action,
     ArchiveExchanged,
     Blow,
     Change,
@@ -22,6 +24,7 @@ from chaos.sim.disasters.plan import (
     OnlyVoterLost,
     Scripted,
     SourceLost,
+    Step,
 )
 from chaos.sim.fault_plan import Theme, draw_faults
 from chaos.sim.old_code import SHORT_TIMELINES
@@ -46,6 +49,8 @@ ONLY_VOTERS_LOST = 0.25
 """For seeds that begin with a lost majority, the probability that the survivor misses a split and a source is lost next."""
 ENTRY_BY_ENTRY = Bound("core.archiving.logs", "READ_BYTES", 1)
 """Without this bound, the short log of a run would fit into one archive object, regardless of the configured object size."""
+BRIEF_HISTORY_SEARCH = Bound("core.snapshot.history", "IN_VAIN_PATIENCES", 1)
+"""A shard that was loaded from the archive cannot split until it has stopped searching for its command history."""
 FAULTY = 0.4
 """The fraction of seeds without an episode that also have ordinary faults."""
 ORDINARY = (faults.Crash, faults.LeaderCrash, faults.PowerLoss, faults.Pause, faults.Partition, faults.Slow, faults.Break)
@@ -54,6 +59,20 @@ RULES = PlacementRules(dead_after_ms=1_500.0, warm_up_ms=1_000.0, balance_after_
 EPISODE_DEAD_AFTER_MS = 8_000.0
 """The placement controller must not replace a replica while an episode keeps it partitioned."""
 EPISODE_REPAIR_MS = 15_000.0
+COMPOSED_DEAD_AFTER_MS = 4_000.0
+PREPARATIONS = {
+    Action.SPLIT: 12,
+    Action.HOLD: 3,
+    Action.CUT_OFF: 1,
+    Action.BURST: 2,
+    Action.WAIT: 2,
+    Action.RELEASE: 2,
+    Action.MOVE: 1,
+    Action.ELECT: 1,
+    Action.DEPLOY: 1,
+    Action.RETAIN: 2,
+}
+"""The weights of the actions between the losses of a composed run."""
 
 
 def draw_disasters(seed: int) -> Scenario:
@@ -94,7 +113,56 @@ def draw_disasters(seed: int) -> Scenario:
 
 def draw_episode(episode: str, seed: int) -> Scenario:
     """Generate a scenario that runs only one episode. The seed varies only the timing."""
-    limits = replace(
+    plan = DisasterPlan((), RULES, uses_archive=True, impatience=0.0, busy=False, repair_ms=EPISODE_REPAIR_MS)
+    return _with_episode(Scenario(seed, _plain_limits(), 0, (), (), sites=False), episode, plan)
+
+
+def draw_composed(seed: int) -> Scenario:
+    """Generate a scenario that composes disasters from small actions."""
+    source = Streams(seed).named("composed")
+    steps = tuple([Step(action, source.getrandbits(32)) for action in _draw_actions(source)])
+    rules = replace(RULES, dead_after_ms=COMPOSED_DEAD_AFTER_MS)
+    plan = DisasterPlan((), rules, uses_archive=source.random() < 0.6, impatience=0.0, busy=False, steps=steps)
+    plan = replace(plan, repaired=steps[-1].action is Action.RESTORE or source.random() < 0.15)
+    kept = source.choice((2, 8, 64))
+    limits = resized(_plain_limits(), source.choice((3, 4, 4, 5)))
+    limits = replace(limits, shards=1, every_entries=2 * kept, kept_entries=kept, lagging_entries=kept)
+    config = ArchiveConfig(
+        every_ms=100.0, backlog_bytes=source.choice((1_000, 1 << 30)), base_commands=source.choice((4, 8, 1_000_000))
+    )
+    bounds: tuple[Bound, ...] = (BRIEF_HISTORY_SEARCH,)
+    if source.random() < 0.25:
+        config, bounds = replace(config, object_bytes=1_000), (*bounds, ENTRY_BY_ENTRY)
+    archive = ArchivePlan(config, source.choice((1.0, 20.0)), 0.0, (), restored=False, outlived=False)
+    return Scenario(seed, limits, 0, (), (), sites=False, archive=archive, bounds=bounds, disasters=plan)
+
+
+def _draw_actions(source: random.Random) -> Iterator[Action]:
+    """Yield rounds of preparations, a loss and its repair. In a uniform order, most steps would wait for a quorum."""
+
+    def sometimes(action: Action, chance: float) -> list[Action]:
+        return [action] if source.random() < chance else []
+
+    def preparations() -> Iterator[Action]:
+        for action in source.choices(list(PREPARATIONS), list(PREPARATIONS.values()), k=source.randint(1, 5)):
+            yield action
+            yield from sometimes(source.choice((Action.WRITE, Action.WRITE, Action.PAY)), 0.8)
+
+    for number in range(source.choice((1, 1, 1, 2, 2))):
+        if number:
+            yield Action.JOIN
+        yield from [*sometimes(Action.CUT_OFF, 0.4), *sometimes(Action.HOLD, 0.4), Action.WRITE]
+        yield from preparations()
+        yield from sometimes(Action.WAIT, 0.4)
+        yield from [Action.DESTROY, *sometimes(Action.HOLD, 0.3), Action.RECOVER, *sometimes(Action.RECOVER, 0.7)]
+        yield from sometimes(Action.WRITE, 0.6)
+    yield from preparations()
+    yield from [*sometimes(Action.RELEASE, 0.7), Action.WAIT]
+    yield from sometimes(Action.RESTORE, 0.15)
+
+
+def _plain_limits() -> Limits:
+    return replace(
         _draw_limits(Streams(0), random.Random(0)),
         append_bytes_max=1 << 20,
         window_appends=4,
@@ -110,8 +178,6 @@ def draw_episode(episode: str, seed: int) -> Scenario:
         commands_max=COMMANDS_MAX,
         snapshot_chunk_bytes=CHUNK_BYTES,
     )
-    plan = DisasterPlan((), RULES, uses_archive=True, impatience=0.0, busy=False, repair_ms=EPISODE_REPAIR_MS)
-    return _with_episode(Scenario(seed, limits, 0, (), (), sites=False), episode, plan)
 
 
 def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario:

@@ -7,6 +7,7 @@ announces, and the checkers verify that no other data is lost.
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 from collections.abc import Awaitable, Callable, Container
 from contextlib import suppress
@@ -17,6 +18,7 @@ from cluster.errors import (
     ArchiveDamaged,
     ClusterError,
     ForeignArchive,
+    InvalidRequest,
     IsolationUnsafe,
     LossIncomplete,
     NodeAlive,
@@ -75,7 +77,7 @@ class DisasterOperator:
             r"moot shards isolate (\d+) (\d+) (\d+)": self.isolate,
             r"^restart (\w+)": self._restart,
             r"moot backup release": self._release,
-            r"moot node invite": self._add_node,
+            r"moot node invite": self.add_node,
             r"moot node decommission (\w+)": self._decommission,
         }
 
@@ -93,7 +95,7 @@ class DisasterOperator:
     async def _look(self) -> None:
         world, began_ms = self._world, self._world.now_ms
         if not self._machines.existing:
-            await self._restore()
+            self.restore()
             return
         status = await overview_data(self._machines.places)
         findings = status.get("findings", ())
@@ -215,12 +217,13 @@ class DisasterOperator:
         if self._source.random() < self.impatience:
             raise Interrupted
 
-    async def _restore(self) -> None:
+    def restore(self, at_ms: float = math.inf, *, latest: bool = False) -> None:
+        """Run `moot backup restore`. If the archive cannot restore the time `at_ms`, restore its newest state."""
         world = self._world
         archive = world.stores.archive_of(world.archives.complete_cluster)
         self._types("moot backup restore")
         try:
-            plan = self._plan_restore(archive)
+            plan = self._plan_restore(archive, at_ms, latest=latest)
             self._machines.restore(archive, plan)
         except ArchiveDamaged as error:
             raise Violation("archives", f"the archive was complete, and cannot be restored: {error.message}") from error
@@ -231,16 +234,21 @@ class DisasterOperator:
             world.journals.excuse_payments()
         world.marks["restores"] += 1
 
-    def _plan_restore(self, archive: Archive) -> Plan:
+    def _plan_restore(self, archive: Archive, at_ms: float, *, latest: bool) -> Plan:
         """Plan a restore. Retry with `--before-gaps` if the error recommends that and `moot status` has warned of a gap."""
+        if at_ms < math.inf:
+            with suppress(ArchiveDamaged, InvalidRequest):
+                plan = plan_restore(archive, at_ms, latest=latest, before_gaps=True)
+                if plan.metadata.spaces:  # otherwise the time precedes the workload's deployment
+                    return plan
         try:
-            return plan_restore(archive)
+            return plan_restore(archive, latest=latest)
         except ArchiveDamaged as error:
             self._world.note("operator", "fails", error.message)
             if "--before-gaps" not in error.message or not self._world.archives.has_gap:
                 raise
         self._types("moot backup restore --before-gaps")
-        return plan_restore(archive, before_gaps=True)
+        return plan_restore(archive, latest=latest, before_gaps=True)
 
     async def isolate(self, *place: str, avoided: Container[NodeId] = ()) -> bool:
         """Run `moot shards isolate`, with `--unsafe` if necessary.
@@ -280,7 +288,8 @@ class DisasterOperator:
         await ask_one(self._source.choice(self._machines.places), "ReleaseAlarms", per_second=1_000)
         return True
 
-    async def _add_node(self) -> bool:
+    async def add_node(self) -> bool:
+        """Add a spare machine if the cluster has too few nodes, and return whether one was added."""
         if len(self._machines.existing) >= self._world.scenario.limits.replication_factor or not self._machines.spares:
             return False
         self._types("moot node invite")
@@ -290,7 +299,7 @@ class DisasterOperator:
     async def _decommission(self, name: str) -> bool:
         if name not in self._machines.destroyed:
             return False
-        if await self._add_node():
+        if await self.add_node():
             return True
         place = self._source.choice(self._machines.places)
         await ask_one(place, "ChangeStanding", node_id=name, standing="NODE_STANDING_DECOMMISSIONING")

@@ -145,6 +145,43 @@ class Scripted(Disaster):
     episode: str
 
 
+class Action(Enum):
+    """A small action from which disasters are composed."""
+
+    WRITE = "some documents get a command"
+    PAY = "documents pay each other"
+    BURST = "one document gets enough commands for a base, or for a gap if uploads hang"
+    DEPLOY = "new code is deployed"
+    WAIT = "the nodes truncate their logs and start bases"
+    SPLIT = "a shard is split"
+    MOVE = "a replica moves"
+    ELECT = "a shard changes its leader"
+    CUT_OFF = "a node is partitioned until others are destroyed"
+    HOLD = "one class of uploads hangs, on one node or on all"
+    RELEASE = "some nodes resume their uploads"
+    DESTROY = "most or all of a shard's nodes are destroyed"
+    RECOVER = "the operator runs a recovery, and may interrupt it"
+    JOIN = "the operator replaces destroyed nodes"
+    RETAIN = "retention runs on a copy of the archive"
+    RESTORE = "the cluster is destroyed and restored"
+
+    @property
+    def mark(self) -> str:
+        """The coverage mark that counts the completed steps with this action."""
+        return f"steps_{self.name.lower()}"
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One action of a composed run. It has its own seed, so that removing other steps does not change its random numbers."""
+
+    action: Action
+    seed: int
+
+    def __str__(self) -> str:
+        return f"{self.action.name.lower()}: {self.action.value}"
+
+
 @dataclass(frozen=True, slots=True)
 class DisasterPlan:
     """The disasters of a run in order, and the behavior of the simulated operator and workload.
@@ -153,6 +190,8 @@ class DisasterPlan:
     impatience: the probability that the operator interrupts a recovery after each of its steps.
     busy: whether the random workload runs throughout.
     repair_ms: the run fails if the cluster is still unhealthy this long after a disaster.
+    steps: the steps of a composed run (`composer.py`).
+    repaired: whether the operator repairs the cluster after those steps. Otherwise only the archive is checked.
     """
 
     disasters: tuple[Disaster, ...]
@@ -161,3 +200,5 @@ class DisasterPlan:
     impatience: float
     busy: bool = True
     repair_ms: float = 60_000.0
+    steps: tuple[Step, ...] = ()
+    repaired: bool = True

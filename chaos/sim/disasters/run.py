@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from chaos.checkers.disasters.restores import check_restores
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.composer import Composer
 from chaos.sim.disasters.episodes import EPISODES
 from chaos.sim.disasters.operator import DisasterOperator
 from chaos.sim.disasters.plan import Scripted
@@ -44,6 +46,12 @@ class _Phases:
         if world.plan.busy:
             self._traffic.start()
         world.loop.begin(operator.watch())
+        if world.plan.steps:
+            await Composer(Stage(world, self._traffic, operator), operator, strikes).play(world.plan.steps)
+            check_restores(world)
+            if not world.plan.repaired:
+                return
+            operator.present, operator.impatience = True, world.plan.impatience
         repairs = 0
         for place, disaster in enumerate(world.plan.disasters):
             if disaster.interrupts:

@@ -308,9 +308,10 @@ class Stage:
         for name in names:
             for link in links_of(name, world.names):
                 world.network.break_off(world.network.links[link])
-        self._end_partitions()
+        self.end_partitions()
 
-    def _end_partitions(self) -> None:
+    def end_partitions(self) -> None:
+        """Heal all partitions."""
         for name in sorted(self.traffic.avoided):
             for link in links_of(name, self.world.names):
                 self.world.network.mend(link)
@@ -417,7 +418,7 @@ class Stage:
     async def force_recovery(self, *lost: NodeId) -> None:
         """Run `moot shards recover`, and follow the advice in its error message if it fails. Then heal all partitions."""
         await self._operator.recover_anyway(",".join(lost))
-        self._end_partitions()
+        self.end_partitions()
 
     async def interrupt_recovery(self, shard: ShardId, *lost: NodeId) -> None:
         """Run `moot shards recover`, and interrupt it as soon as this shard has started its new timeline."""

@@ -101,7 +101,7 @@ class Strikes:
         victims = others[: 2 + disaster.more]
         if disaster.silences and len(victims) > 1 and victims[0].up:
             victims.pop(0).ask(lambda core, now_ms: silence(core, chosen.id, now_ms))
-        if victims and self._is_repairable([node for node in self._machines.existing if node not in victims]):
+        if victims and self.is_repairable([node for node in self._machines.existing if node not in victims]):
             self._machines.destroy(victims)
             world.marks["majorities_lost"] += 1
             if disaster.returns:
@@ -122,7 +122,7 @@ class Strikes:
         existing = self._machines.existing
         sources = [each.node for each in self._replicas() if each.id in shipping() and each.leads][:1]
         victims = [node for node in existing if node.name in sources or not disaster.alone]
-        if sources and self._is_repairable([node for node in existing if node not in victims]):
+        if sources and self.is_repairable([node for node in existing if node not in victims]):
             self._machines.destroy(victims)
             self._world.marks["sources_lost"] += 1
 
@@ -134,7 +134,7 @@ class Strikes:
             return [
                 each
                 for each in existing
-                if each.name in alone and self._is_repairable([node for node in existing if node is not each], reserves=True)
+                if each.name in alone and self.is_repairable([node for node in existing if node is not each], reserves=True)
             ]
 
         with suppress(TimeoutError):
@@ -230,7 +230,7 @@ class Strikes:
             await asyncio.sleep(AWAY_S * self._source.random())
             for link in links:
                 world.network.mend(link)
-        elif blow is Blow.DESTROYED and self._is_repairable([each for each in existing if each is not node]):
+        elif blow is Blow.DESTROYED and self.is_repairable([each for each in existing if each is not node]):
             self._machines.destroy([node])
         else:
             node.kill(0.0 if blow is Blow.POWER_LOSS else 1.0)
@@ -262,7 +262,7 @@ class Strikes:
     async def _lose_everything(self, disaster: EverythingLost) -> None:
         self._fail_store(disaster.store_away_ms)
         await asyncio.sleep(disaster.store_away_ms / 4_000)
-        if self._is_repairable([]):
+        if self.is_repairable([]):
             self._machines.destroy(self._machines.existing)
             self._world.marks["clusters_lost"] += 1
 
@@ -273,7 +273,7 @@ class Strikes:
     def _replicas(self) -> list[ShardReplica]:
         return [replica for node in self._machines.existing if node.up for replica in node.core.replicas.values()]
 
-    def _is_repairable(self, survivors: list[SimulatedNode], *, reserves: bool = False) -> bool:
+    def is_repairable(self, survivors: list[SimulatedNode], *, reserves: bool = False) -> bool:
         """Return whether the operator would have enough spare machines, and a system shard replica or an archive to recover
         from.
 

@@ -25,6 +25,7 @@ from cluster.core.lanes import Lane
 from cluster.documents.meter import METER
 from cluster.documents.runaways import Runaway
 from cluster.errors import ApplyHalted, ClusterError
+from cluster.gossip.config import GossipConfig
 from cluster.ids import NodeId, ShardId
 from cluster.node.poison import ENDINGS_TO_SUSPECT
 from cluster.shard.apply.applier import HandlerFailure
@@ -132,6 +133,8 @@ class DisasterWorld(World):
     def __init__(self, scenario: Scenario) -> None:
         assert scenario.disasters is not None, "the scenario has disasters"
         self.plan = scenario.disasters
+        if self.plan.steps:  # a recovery waits until gossip has declared the lost nodes dead
+            self.gossip_config = GossipConfig(suspicion_multiplier=1, suspicion_multiplier_max=1)
         self.halts: dict[int, Halt] = {}
         self.runaways: dict[int, dict[NodeId, float]] = {}
         self.runaways_run: set[tuple[NodeId, int]] = set()
@@ -163,5 +166,6 @@ class DisasterWorld(World):
         """Skip the consensus checker, because a recovery discards committed entries."""
 
     def archived(self, name: str, body: bytes) -> None:
-        self.growth.archived(name, body)
+        if not self.plan.steps:  # `check_restores` checks the same invariant with half as many plans
+            self.growth.archived(name, body)
         self.targets.archived(name)

@@ -1,0 +1,195 @@
+"""Performs the steps of a composed run: small actions in random order, on an otherwise idle cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+from chaos.checkers.disasters.restores import check_retention
+from chaos.sim.disasters.operator import DisasterOperator, Interrupted
+from chaos.sim.disasters.plan import Action, Step
+from chaos.sim.disasters.stage import RETRY_S, Stage
+from chaos.sim.disasters.strikes import Strikes, until
+from chaos.sim.disasters.traffic import KEYS, SPACE
+from cluster.archive.names import BASES, LOGS
+from cluster.errors import ClusterError, NodeAlive
+from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.overview.recovery import RecoveryInterrupted
+from cluster.shard.replica import ShardReplica
+from cluster.shardmap.hashing import key_hash
+
+STEP_S = 2.0
+RECOVERY_S = 8.0
+"""The time limits of a step. Earlier steps may have made it impossible."""
+BURST_COMMANDS = 12
+_HASHES = sorted(key_hash(SPACE, key) for key in KEYS)
+
+
+class Composer:
+    """The interpreter of steps. It chooses each step's shard or node from the cluster's current state."""
+
+    def __init__(self, stage: Stage, operator: DisasterOperator, strikes: Strikes) -> None:
+        self._stage = stage
+        self._world = stage.world
+        self._machines = stage.world.machines
+        self._operator = operator
+        self._strikes = strikes
+        self._lost: list[NodeId] = []
+        """The destroyed nodes that no recovery has removed yet."""
+        self._actions: dict[Action, Callable[[random.Random], Awaitable[object]]] = {
+            Action.WRITE: self._write,
+            Action.PAY: self._pay,
+            Action.BURST: self._burst,
+            Action.DEPLOY: lambda _: stage.traffic.deploy(),
+            Action.WAIT: lambda _: stage.housekeep(),
+            Action.SPLIT: self._split,
+            Action.MOVE: self._move,
+            Action.ELECT: self._elect,
+            Action.CUT_OFF: self._cut_off,
+            Action.HOLD: self._hold,
+            Action.RELEASE: self._release,
+            Action.DESTROY: self._destroy,
+            Action.RECOVER: self._recover,
+            Action.JOIN: self._join,
+            Action.RETAIN: self._retain,
+            Action.RESTORE: self._restore,
+        }
+
+    async def play(self, steps: tuple[Step, ...]) -> None:
+        """Perform the steps without the operator, and then end all partitions and stalls."""
+        world, stage = self._world, self._stage
+        await stage.write()
+        await stage.complete_archive()
+        for step in steps:
+            world.note("step", step.action.name.lower(), "")
+            task = world.loop.begin(self._perform(step))
+            await asyncio.wait([task], timeout=RECOVERY_S if step.action is Action.RECOVER else STEP_S)
+            task.cancel()
+        stage.end_partitions()
+        stage.resume_uploads(*world.names)
+
+    async def _perform(self, step: Step) -> None:
+        try:
+            await self._actions[step.action](random.Random(step.seed))
+        except (ClusterError, Interrupted, RecoveryInterrupted) as error:
+            self._world.note("step", "fails", f"{type(error).__name__}: {error}")
+        else:
+            self._world.marks[step.action.mark] += 1
+
+    @property
+    def _reachable(self) -> list[NodeId]:
+        return [node.name for node in self._machines.existing if node.up and node.name not in self._stage.traffic.avoided]
+
+    async def _leaders(self) -> list[ShardReplica]:
+        """Wait until some shard with documents is served, and return the leaders of those that are."""
+
+        def leaders() -> list[ShardReplica]:
+            replicas = [each for name in self._reachable for each in self._world.nodes[name].core.replicas.values()]
+            return [each for each in replicas if each.serves and each.id != SYSTEM_SHARD]
+
+        await until(lambda: bool(leaders()))
+        return leaders()
+
+    # -- clients -----------------------------------------------------------------------------------------------------
+
+    async def _write(self, source: random.Random) -> None:
+        await self._stage.write(source.sample(KEYS, source.choice((3, len(KEYS)))))
+        await asyncio.sleep(source.choice((0.0, 0.2)))
+
+    async def _pay(self, source: random.Random) -> None:
+        traffic = self._stage.traffic
+        for _ in range(3):
+            payer, payee = source.sample(KEYS, 2)
+            await traffic.send(payer, "pay", traffic.next_number(), payee=payee)
+
+    async def _burst(self, source: random.Random) -> None:
+        await self._stage.write([source.choice(KEYS)], times=BURST_COMMANDS)
+        await self._stage.housekeep()
+
+    # -- shards ------------------------------------------------------------------------------------------------------
+
+    async def _split(self, source: random.Random) -> None:
+        """Split between two documents. There are few such places, so a lost split is often repeated at the same hash."""
+        ranges = [(each.id, *each.cache.interval) for each in await self._leaders()]
+        if places := [(shard, at) for shard, start, end in ranges for at in _HASHES[1:] if start < at < end]:
+            shard, at = source.choice(places)
+            child = await self._stage.split(shard, at)
+            self._world.note("split", f"shard {shard}", f"shard {child} starts at {at:08x}")
+            # A child that stays with its parent shares its log objects and its fate.
+            for separate in (self._move_replica, self._transfer):
+                if source.random() < 0.6:
+                    await separate((await self._stage.leader(child)).core.replicas[child], source)
+
+    async def _move(self, source: random.Random) -> None:
+        await self._move_replica(source.choice(await self._leaders()), source)
+
+    async def _move_replica(self, leader: ShardReplica, source: random.Random) -> None:
+        if others := [name for name in self._reachable if name not in _holders(leader)]:
+            await self._stage.move(leader.id, source.choice(_holders(leader)), source.choice(others))
+
+    async def _elect(self, source: random.Random) -> None:
+        await self._transfer(source.choice(await self._leaders()), source)
+
+    async def _transfer(self, leader: ShardReplica, source: random.Random) -> None:
+        if followers := [name for name in _holders(leader) if name in self._reachable and name != leader.node]:
+            await self._stage.elect(leader.id, source.choice(followers))
+
+    # -- faults ------------------------------------------------------------------------------------------------------
+
+    async def _cut_off(self, source: random.Random) -> None:
+        holders = [name for name in _holders(source.choice(await self._leaders())) if name in self._reachable]
+        if len(holders) > 2 and not self._stage.traffic.avoided:
+            self._stage.partition(source.choice(holders))
+
+    async def _hold(self, source: random.Random) -> None:
+        replicas = [each for name in self._reachable for each in self._world.nodes[name].core.replicas.values()]
+        for chosen in source.sample(pool := [each for each in replicas if each.leads] or replicas, min(1, len(pool))):
+            names = source.choice(([chosen.node], self._world.names))
+            prefix = source.choice(("", "", LOGS, LOGS, BASES, f"{BASES}{chosen.id:05}"))
+            self._world.note("held", ",".join(names), f"{prefix}*")
+            self._stage.stall_uploads(*names, prefix=prefix)
+
+    async def _release(self, source: random.Random) -> None:
+        self._stage.resume_uploads(*[name for name in self._world.names if source.random() < 0.7])
+        await self._stage.ship()
+
+    async def _destroy(self, source: random.Random) -> None:
+        holders = [name for name in _holders(source.choice(await self._leaders())) if name in self._reachable]
+        count = min(source.choice((2, 3)), len(holders), len(self._machines.existing) - 1)
+        victims = source.sample(holders, count)
+        if self._strikes.is_repairable([node for node in self._machines.existing if node.name not in victims]):
+            self._stage.destroy(*victims)
+            self._lost += victims
+
+    # -- the operator ------------------------------------------------------------------------------------------------
+
+    async def _recover(self, source: random.Random) -> None:
+        self._operator.impatience = source.choice((0.0, 0.0, 0.3))
+        self._stage.end_partitions()
+        while self._lost and self._machines.existing:
+            await asyncio.sleep(RETRY_S)
+            with suppress(NodeAlive):
+                if await self._operator.recover_anyway(",".join(self._lost)):
+                    self._lost.clear()
+                return
+
+    async def _join(self, source: random.Random) -> None:
+        while not self._lost and self._machines.existing and await self._operator.add_node():
+            await asyncio.sleep(RETRY_S)
+
+    async def _retain(self, source: random.Random) -> None:
+        check_retention(self._world, (await self._stage.leader(SYSTEM_SHARD)).core)
+
+    async def _restore(self, source: random.Random) -> None:
+        if self._strikes.is_repairable([]):
+            self._stage.destroy_all()
+            self._lost.clear()
+            at_ms = source.choice((math.inf, self._world.true_wall_ms - source.randrange(5_000)))
+            self._operator.restore(at_ms, latest=source.random() < 0.3)
+
+
+def _holders(replica: ShardReplica) -> list[NodeId]:
+    return [node for _, node in replica.raft.configuration.places]
