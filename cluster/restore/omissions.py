@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.raft.lineage import Lineage
@@ -37,14 +37,36 @@ def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: Cluste
     return rows
 
 
-def short_of_target(archive: Archive, catalog: Catalog, latest: Layout, metadata: ClusterMetadata) -> dict[ShardId, int]:
-    """Return the shards whose target time falls between the archived log and a later base, each with the time of its end.
+def short_of_target(archive: Archive, catalog: Catalog, latest: Layout, metadata: ClusterMetadata) -> set[ShardId]:
+    """Return the shards whose target time falls between the archived log and a later base.
 
     The base does not show which of its unlogged commands precede the target time. Raises ArchiveDamaged.
     """
     audit = _Audit(archive, catalog, latest, metadata)
     later = [base for line in catalog.lines.values() for base in line.bases if base.end.now_ms > catalog.at_ms]
-    return {shard: newest_restored_ms(archive, past) for base in later for shard, past in audit.short_of(base)}
+    return {shard for base in later for shard in audit.short_of(base)}
+
+
+def early_ends(archive: Archive, catalog: Catalog, ending: Ending, short: Iterable[ShardId]) -> dict[ShardId, int]:
+    """Return the shards that end before a gap, each with the time of its last command. Raises ArchiveDamaged.
+
+    These are the shards that the plan has cut, those in `short`, and those that are restored from an ancestor's state before
+    their split. If the consistent cut undoes such a shard, the shard that takes over its range is included too.
+    """
+    latest, layout = ending.latest, ending.layout
+    early = {*short, *catalog.before_gaps} & latest.pasts.keys()
+    early |= {shard for shard, source in latest.sources.items() if source.shard != shard}
+    pasts = {shard: latest.pasts[shard] for shard in sorted(early)}
+    shards = layout.shards
+    for each in latest.shards:
+        if each.shard in early:
+            owner = shards[bisect_right(shards, each.start, key=lambda shard: shard.start) - 1].shard
+            pasts[owner] = layout.pasts[owner]
+    ends = dict(catalog.before_gaps)  # upper bounds
+    for shard, past in pasts.items():
+        end_ms = newest_restored_ms(archive, past)
+        ends[shard] = min(end_ms, ends.get(shard, end_ms))
+    return ends
 
 
 def _merge(rows: list[LeftOut], based: LeftOut) -> None:
@@ -100,14 +122,14 @@ class _Audit:
                 since_ms = newest_restored_ms(self._archive, past) if shared == past.last else 0
                 yield LeftOut(base.name.shard, base.end.through - shared, 0, since_ms, more_in_base=True)
 
-    def short_of(self, base: Base) -> Iterator[tuple[ShardId, RestoreSource]]:
+    def short_of(self, base: Base) -> Iterator[ShardId]:
         """Yield the sources that lack unlogged entries of a later base, unless their log continues beyond the target time."""
         numbers, catalog = (0, *base.end.lineage.numbers), self._catalog
         for source, past in self._sources_of(base):
             later = [line.later_than(catalog.at_ms) for number, line in catalog.lines.of(source).items() if number in numbers]
             continues = any(each is not None and each.first <= past.last + 1 for each in later)
             if not continues and self._lacks_after(base, source, past) is not None:
-                yield source, past
+                yield source
 
     def _lacks_after(self, base: Base, source: ShardId, past: RestoreSource) -> int | None:
         """Return the last index that a source shares with a base, or None if it lacks no unlogged entry of that base."""

@@ -40,7 +40,7 @@ from cluster.restore.fallback import exclude_damaged, fall_back
 from cluster.restore.gaps import end_before_lone_bases, end_ranges_before_gaps, end_system_before_gap, refuse_gaps
 from cluster.restore.layout import arrange, superseded_shards
 from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_metadata
-from cluster.restore.omissions import audited, short_of_target
+from cluster.restore.omissions import audited, early_ends, short_of_target
 from cluster.restore.orphans import recorded_forks
 from cluster.restore.restore_source import LogSegment, RestoreSource, entries_after, older_pasts, past_of
 from cluster.restore.stubs import Stub
@@ -232,10 +232,9 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     newest_ms = catalog.newest_ms
     left_out = audited(archive, catalog, ending._replace(latest=fullest), system.metadata)
     hidden = hidden_from_restore(catalog, pasts)
-    for shard in catalog.before_gaps.keys() & ending.latest.pasts.keys():  # so far, these times are upper bounds
-        catalog.before_gaps[shard] = min(catalog.before_gaps[shard], newest_restored_ms(archive, ending.latest.pasts[shard]))
-    # The two checks above skip the shards in `before_gaps`, and must not skip these.
-    catalog.before_gaps = short_of_target(archive, catalog, ending.latest, system.metadata) | catalog.before_gaps
+    short = short_of_target(archive, catalog, ending.latest, system.metadata)
+    # `audited` and `hidden_from_restore` skip the shards in `before_gaps`, and must not skip these.
+    catalog.before_gaps = early_ends(archive, catalog, ending, short)
     if left_out or catalog.before_gaps:
         newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
     return Plan(catalog, system, metadata, shard_map, pasts, erased, files, newest_ms, left_out, ending.unverified, hidden)

@@ -1,0 +1,50 @@
+"""Tests restores from archives that have only parts of nested splits."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.ids import ShardId
+from cluster.shardmap.hashing import key_hash
+from tests.core.replicas.test_recovery_ranges import CHILD, KEYS, PARENT
+from tests.restore.test_divided_histories import HIGH, Cluster, _one_release_and_no_old_nodes  # noqa: F401
+from tests.restore.test_restore import forget_bases
+
+pytestmark = pytest.mark.slow
+
+GRANDCHILD = ShardId(3)
+MIDDLE = KEYS[3]
+"""A document that stays in the child when the grandchild takes HIGH."""
+
+
+def test_a_range_that_only_its_grandparent_covers_is_reported() -> None:
+    cluster = Cluster(base_commands=4)
+    last, split_ms = cluster.last(), cluster.world.wall_ms
+    cluster.split()
+    cluster.add(8, HIGH)
+    cluster.split(CHILD, key_hash("tally", HIGH))
+    cluster.add(9, *[MIDDLE] * 4)
+    cluster.store.run(1_500)
+    cluster.lose_after(PARENT, last)
+    forget_bases(cluster.store, GRANDCHILD)
+    for base, _, _ in cluster.store.bases(CHILD)[:-1]:
+        del cluster.store.objects[base.end]
+    plan = cluster.plan(latest=True)
+    assert plan.pasts[GRANDCHILD].last == last
+    assert plan.catalog.before_gaps[GRANDCHILD] <= split_ms
+
+
+def test_a_gap_before_the_target_time_is_reported_for_the_parent_of_an_undone_child() -> None:
+    cluster = Cluster()
+    last, split_ms = cluster.last(), cluster.world.wall_ms
+    cluster.split()
+    cluster.add(8, HIGH)
+    at_ms = cluster.world.wall_ms
+    cluster.store.run(100)
+    cluster.add(9, HIGH)
+    cluster.split(CHILD, key_hash("tally", HIGH))
+    cluster.lose_after(PARENT, last)
+    cluster.drop(lambda part: part.shard > PARENT)
+    plan = cluster.plan(at_ms=at_ms)
+    assert [each.shard for each in plan.others] == [PARENT]
+    assert plan.catalog.before_gaps[PARENT] <= split_ms
