@@ -12,6 +12,7 @@ sources          computes the hash range that each restore source covers
 overlaps         decides which shard owns the hashes that sources of different timelines share
 layout           chooses the shards of a restored cluster, using the recovery planner
 gaps             ends shards before the gaps in their archived logs
+newest           gives shards their newest sources back after such a fallback, for `--latest`
 cut              computes the newest consistent cut through the logs of all shards
 orphans          handles shards whose split is missing from the archive
 consistency      ends a restore at the consistent cut, and reports the omitted entries

@@ -28,7 +28,7 @@ def end_system_before_gap(catalog: Catalog) -> None:
     """If the system shard has a gap, lower its cuts to its newest complete restore source."""
     if SYSTEM_SHARD not in catalog.pasts()[0]:
         pasts = _earlier(catalog, SYSTEM_SHARD)
-        if (past := max(pasts, key=_place, default=None)) is not None:
+        if (past := max(pasts, key=lambda each: each.place, default=None)) is not None:
             _end_with(catalog, SYSTEM_SHARD, past)
 
 
@@ -73,7 +73,11 @@ def _try_undo_cut(catalog: Catalog, system: SystemDocument, timeline: tuple[Shar
 def refuse_gaps(catalog: Catalog, system: SystemDocument) -> None:
     """Raise ArchiveDamaged if a gap follows a shard's base. An ancestor's older copy must not replace that base."""
     newest, missing = catalog.pasts()
-    based = {shard: past for shard, past in _based(catalog, missing).items() if past.base and past.base.name.shard == shard}
+    based = {
+        shard: past
+        for shard, past in based_before_gaps(catalog, missing).items()
+        if past.base and past.base.name.shard == shard
+    }
     for shard in sorted(based.keys() & starts_of(catalog, system.metadata, based | newest).keys()):
         raise ArchiveDamaged(missing[shard], object=f"shard {shard}")
 
@@ -93,7 +97,7 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: 
         cuts, newest = dict(catalog.cuts), catalog.pasts()[0]
         # If a split lies in a gap, only a base reveals the child. That base may precede a gap too.
         gapped = [shard for shard in map(ShardId, catalog.shards) if shard not in newest and shard not in catalog.divisions]
-        based = _based(catalog, gapped)
+        based = based_before_gaps(catalog, gapped)
         starts, ranges = starts_of(catalog, system.metadata, based | newest), ArchivedRanges(catalog, system.ranges)
         pasts = {
             history: past
@@ -119,15 +123,20 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: 
             else:
                 children[order.shard] = source.shard, pasts[source]
                 end = ends[source.shard, source.line]
-                if source.shard not in newest or _place(end) != _place(newest[source.shard]):
+                if source.shard not in newest or end.place != newest[source.shard].place:
                     _end_with(catalog, source.shard, end)
     catalog.before_splits = list(children.values())
     catalog.before_gaps |= {child: past.time_ms for child, (_, past) in children.items()}
 
 
-def _based(catalog: Catalog, shards: Iterable[ShardId]) -> dict[ShardId, RestoreSource]:
+def based_before_gaps(catalog: Catalog, shards: Iterable[ShardId]) -> dict[ShardId, RestoreSource]:
     """Return, for these shards, the newest source at a lower cut that starts at a base."""
-    return {shard: past for shard in shards for past in sorted(_earlier(catalog, shard), key=_place) if past.base is not None}
+    return {
+        shard: past
+        for shard in shards
+        for past in sorted(_earlier(catalog, shard), key=lambda each: each.place)
+        if past.base is not None
+    }
 
 
 def _narrow_bases(catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, past: RestoreSource | None, end: int) -> list[Base]:
@@ -149,10 +158,6 @@ def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[RestoreSource]:
         cuts = ChainMap(catalog.cuts_to_end(shard, past.lineage, past.last), catalog.cuts)
         with suppress(ArchiveDamaged):
             yield past_of(catalog.lines, catalog.divisions, shard, cuts, catalog.at_ms)
-
-
-def _place(past: RestoreSource) -> tuple[int, int]:
-    return past.lineage.line, past.last
 
 
 def _end_with(catalog: Catalog, shard: ShardId, past: RestoreSource) -> None:

@@ -74,7 +74,7 @@ def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId
             shards.append(Shard(each.shard, each.start, each.end, 1, decided.shards[0].replicas))
         sources[shards[-1].shard] = each.archived
     chosen = {SYSTEM_SHARD: newest[SYSTEM_SHARD]} | {shard: pasts[history] for shard, history in sources.items()}
-    return Layout(_map_of(decided, shards), newest | chosen, sources)
+    return Layout(map_of(decided, shards), newest | chosen, sources)
 
 
 def choose_sources(
@@ -220,7 +220,7 @@ def _without_gap(
             yield history, past
 
 
-def _map_of(decided: MapState, shards: list[Shard]) -> MapState:
+def map_of(decided: MapState, shards: list[Shard]) -> MapState:
     """Return the shard map for these shards. A shard's epoch increases only if its range has changed."""
     before = {each.shard: each for each in decided.shards}
     after = [decided.shards[0]]

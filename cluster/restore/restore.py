@@ -40,6 +40,7 @@ from cluster.restore.fallback import exclude_damaged, fall_back
 from cluster.restore.gaps import end_before_lone_bases, end_ranges_before_gaps, end_system_before_gap, refuse_gaps
 from cluster.restore.layout import arrange, superseded_shards
 from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_metadata
+from cluster.restore.newest import newest_sources, update_gaps, with_newest
 from cluster.restore.omissions import audited, early_ends, short_of_target
 from cluster.restore.orphans import recorded_forks
 from cluster.restore.restore_source import LogSegment, RestoreSource, entries_after, older_pasts, past_of
@@ -210,15 +211,19 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     if SYSTEM_SHARD not in pasts:
         raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
     system = replay_metadata(archive, pasts[SYSTEM_SHARD])
+    sources = newest_sources(catalog, system, before_gaps=before_gaps)
     if before_gaps or not catalog.problems:  # otherwise repairing an object may close the gap
         end_before_lone_bases(catalog, system)
     if before_gaps:
         end_ranges_before_gaps(catalog, system, latest=latest)
     else:
         refuse_gaps(catalog, system)
-    arranged = partial(arrange, catalog, system, superseded_shards(archive, catalog, system))
-    fullest = arranged(latest=True)
+    superseded = superseded_shards(archive, catalog, system)
+    sources = [each for each in sources if each.history.shard not in superseded]
+    arranged = partial(arrange, catalog, system, superseded)
+    fullest = with_newest(catalog, system, arranged(latest=True), sources)
     if latest:
+        update_gaps(catalog, fullest, sources)
         ending = end_at_latest(archive, catalog, fullest, system.metadata)
     else:
         ending = end_at_cut(archive, catalog, arranged, system.metadata)

@@ -260,6 +260,11 @@ class RestoreSource(NamedTuple):
         return LogIndex(0) if self.base is None else self.base.name.point
 
     @property
+    def place(self) -> tuple[int, int]:
+        """The timeline and index at which the source ends, by which the sources of one range are ordered."""
+        return self.lineage.line, self.last
+
+    @property
     def is_torn(self) -> bool:
         """Whether the base has checkpoints from different indexes, and the entries end before the newest of them.
 

@@ -231,7 +231,7 @@ def test_a_restore_keeps_the_child_of_a_parent_that_was_recovered_without_its_ra
 
 
 @pytest.mark.slow
-def test_a_base_from_after_a_split_does_not_count_while_it_is_all_that_its_line_has() -> None:
+def test_a_base_from_after_a_split_counts_only_with_latest_while_it_is_all_that_its_line_has() -> None:
     cluster = Cluster(base_commands=4)
     lose_nodes(cluster.world, "n1", "n3")
     cluster.store.refuses = lambda name: name.startswith(LOGS)
@@ -244,7 +244,8 @@ def test_a_base_from_after_a_split_does_not_count_while_it_is_all_that_its_line_
     assert after_split
     for base in set(bases).difference(after_split):
         del cluster.store.objects[base.name.end]
-    assert cluster.restored(latest=True) == [[7], [7]]
+    assert cluster.restored(latest=True) == [[7, 8, 8, 8, 8], [7]]
+    assert cluster.restored() == [[7], [7]]
     assert list(plan_restore(Archive(cluster.store, ""), latest=True).catalog.before_gaps) == [PARENT], "the plan says so"
 
 

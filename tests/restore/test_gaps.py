@@ -165,7 +165,7 @@ def test_a_lone_base_stays_if_an_ancestor_covers_the_range_after_it() -> None:
     _, _, last = cluster.plan().others
     forget_bases(cluster.store, last.shard)
     cluster.drop(lambda part: part.line and part.shard != SYSTEM_SHARD)
-    assert cluster.restored(latest=True) == [[7], [7, 8]]
+    assert cluster.restored(latest=True) == [[7, 9, 9, 9, 9], [7, 8]]
 
 
 def test_a_payment_from_a_gap_does_not_arrive() -> None:
