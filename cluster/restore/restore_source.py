@@ -504,8 +504,11 @@ def lineage_at(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: C
     for number, lineage in sorted((born | own).items(), reverse=True):
         cut = cuts.get((shard, number), INDEX_MAX)
         # A survivor ships entries from before its fork again. They substitute for an earlier timeline that is not archived.
+        # If the cut leaves none of them, the shard's split is enough of an earlier timeline.
+        known = own if cut else born | own
         began_later = cut < lineage.fork and (
-            any(lineage.until(cut).line <= earlier < number for earlier in own) or forks_before_split(divisions, shard, lineage)
+            any(lineage.until(cut).line <= earlier < number for earlier in known)
+            or forks_before_split(divisions, shard, lineage)
         )
         if not began_later and not _is_split_off_later(divisions, shard, lineage, cuts):
             return lineage

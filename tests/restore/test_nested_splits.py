@@ -6,6 +6,8 @@ import pytest
 
 from cluster.ids import ShardId
 from cluster.shardmap.hashing import key_hash
+from tests.core.recoveries import recover
+from tests.core.replicas.test_quorum_recovery import lose as lose_nodes
 from tests.core.replicas.test_recovery_ranges import CHILD, KEYS, PARENT
 from tests.restore.test_divided_histories import HIGH, Cluster, _one_release_and_no_old_nodes  # noqa: F401
 from tests.restore.test_restore import forget_bases
@@ -48,3 +50,19 @@ def test_a_gap_before_the_target_time_is_reported_for_the_parent_of_an_undone_ch
     plan = cluster.plan(at_ms=at_ms)
     assert [each.shard for each in plan.others] == [PARENT]
     assert plan.catalog.before_gaps[PARENT] <= split_ms
+
+
+def test_a_recovered_child_falls_back_to_its_split_if_its_first_timeline_is_not_archived() -> None:
+    cluster = Cluster(base_commands=4)
+    cluster.split()
+    lose_nodes(cluster.world, "n1", "n3")
+    recover(cluster.world, "n1", "n3", dated=True)
+    cluster.store.run(2_000)
+    cluster.split(CHILD, key_hash("tally", HIGH))
+    cluster.add(9, *[MIDDLE] * 4)
+    cluster.store.run(1_500)
+    forget_bases(cluster.store, cluster.plan().others[-1].shard)
+    for base, _, _ in sorted(cluster.store.bases(CHILD))[:-1]:
+        del cluster.store.objects[base.end]
+    cluster.drop(lambda part: part.shard > PARENT)
+    assert cluster.restored(before_gaps=True) == [[7], [7]]
