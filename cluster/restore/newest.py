@@ -13,7 +13,7 @@ Invariant: no hash gets an older source than it had.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Sequence
 from itertools import count, pairwise
 from typing import NamedTuple
 
@@ -34,7 +34,7 @@ from cluster.shardmap.hashing import HASH_SPACE
 class Newest(NamedTuple):
     """A shard's newest complete source.
 
-    end: the end of the hashes that the source covers and the shard still owns.
+    end: the end of the hashes that the source covers, without those that may be stale (`cluster.restore.overlaps`).
     has_gap: whether later entries follow a gap.
     """
 
@@ -53,44 +53,49 @@ def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: boo
     except ArchiveDamaged:  # the newest timelines contradict the map, which a fallback may resolve
         return []
     ranges, ends = ArchivedRanges(catalog, system.ranges), dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
-    return [
-        Newest(history, pasts[shard], min(history.end, ends[starts[shard]]), shard in missing)
-        for shard in sorted(starts.keys() & pasts.keys() - {SYSTEM_SHARD}, key=starts.__getitem__)
-        if (history := ranges.history(shard, pasts[shard])) is not None
-    ]
+    found = []
+    for shard in sorted((starts.keys() & pasts.keys()) - {SYSTEM_SHARD}, key=starts.__getitem__):
+        past = pasts[shard]
+        if (history := ranges.history(shard, past)) is not None:
+            may_be_stale = past.point < past.lineage.fork
+            end = min(history.end, ends[starts[shard]]) if may_be_stale else history.end
+            found.append(Newest(history, past, end, shard in missing))
+    return found
 
 
-def with_newest(catalog: Catalog, system: SystemDocument, layout: Layout, newest: Iterable[Newest]) -> Layout:
+def with_newest(catalog: Catalog, system: SystemDocument, layout: Layout, newest: Sequence[Newest]) -> Layout:
     """Return a layout in which these sources replace older ones. The rest of a range becomes a shard of its own."""
     decided = system.metadata.shard_map
     assert decided is not None, "the layout is derived from it"
-    mapped = {each.start: each.shard for each in decided.shards}
+    mapped = {each.start: each.shard for each in decided.shards} | {each.history.start: each.history.shard for each in newest}
     unused = map(ShardId, count(max([*catalog.shards, *mapped.values(), *layout.sources]) + 1))
     shards, pasts, sources = layout.shards, dict(layout.pasts), dict(layout.sources)
+
+    def divide(place: int, at: int) -> None:
+        owner, child = shards[place], mapped[at] if at in mapped and mapped[at] not in sources else next(unused)
+        shards[place : place + 1] = replace(owner, end=at), replace(owner, shard=child, start=at)
+        pasts[child], sources[child] = pasts[owner.shard], sources[owner.shard]
+
     for history, past, end, _ in newest:
         place = bisect_right(shards, history.start, key=lambda each: each.start) - 1
-        owner = shards[place]
-        is_taken = history.shard in sources and (owner.shard, owner.start) != (history.shard, history.start)
-        if is_taken or past.place <= pasts[owner.shard].place:
-            continue
-        parts = [replace(owner, shard=history.shard, start=history.start, end=min(end, owner.end))]
-        if end < owner.end:
-            rest = mapped[end] if end in mapped and mapped[end] not in sources else next(unused)
-            parts.append(replace(owner, shard=rest, start=end))
-            pasts[rest], sources[rest] = pasts[owner.shard], sources[owner.shard]
-        if owner.start < history.start:
-            parts.insert(0, replace(owner, end=history.start))
-        else:
-            del pasts[owner.shard], sources[owner.shard]
-        pasts[history.shard], sources[history.shard] = past, history
-        shards[place : place + 1] = parts
+        while place < len(shards) and (owner := shards[place]).start < end:
+            # A descendant's own source is not a fallback.
+            if sources[owner.shard].start <= history.start and pasts[owner.shard].place < past.place:
+                if owner.start < history.start:
+                    divide(place, history.start)
+                else:
+                    if end < owner.end:
+                        divide(place, end)
+                    pasts[owner.shard], sources[owner.shard] = past, history
+            place += 1
     return Layout(map_of(decided, shards), pasts, sources)
 
 
-def update_gaps(catalog: Catalog, layout: Layout, newest: Iterable[Newest]) -> None:
+def update_gaps(catalog: Catalog, layout: Layout, newest: Sequence[Newest]) -> None:
     """Correct `before_gaps` for the shards to which `with_newest` has given their sources back."""
-    for history, past, _, has_gap in newest:
-        if layout.pasts.get(history.shard) is past:
-            catalog.before_gaps.pop(history.shard, None)
-            if has_gap:
-                catalog.before_gaps[history.shard] = past.time_ms
+    by_shard = {each.history.shard: each for each in newest}
+    for shard, source in layout.sources.items():
+        if (given := by_shard.get(source.shard)) is not None and layout.pasts[shard] is given.past:
+            catalog.before_gaps.pop(shard, None)
+            if given.has_gap:
+                catalog.before_gaps[shard] = given.past.time_ms

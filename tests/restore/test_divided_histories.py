@@ -246,7 +246,7 @@ def test_a_base_from_after_a_split_counts_only_with_latest_while_it_is_all_that_
         del cluster.store.objects[base.name.end]
     assert cluster.restored(latest=True) == [[7, 8, 8, 8, 8], [7]]
     assert cluster.restored() == [[7], [7]]
-    assert list(plan_restore(Archive(cluster.store, ""), latest=True).catalog.before_gaps) == [PARENT], "the plan says so"
+    assert list(plan_restore(Archive(cluster.store, ""), latest=True).catalog.before_gaps) == [CHILD], "the plan says so"
 
 
 @pytest.mark.slow

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ids import ShardId
+from cluster.archive.names import BASES
+from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.shardmap.hashing import key_hash
 from tests.core.recoveries import recover
 from tests.core.replicas.test_quorum_recovery import lose as lose_nodes
@@ -66,3 +67,19 @@ def test_a_recovered_child_falls_back_to_its_split_if_its_first_timeline_is_not_
         del cluster.store.objects[base.end]
     cluster.drop(lambda part: part.shard > PARENT)
     assert cluster.restored(before_gaps=True) == [[7], [7]]
+
+
+def test_a_child_without_data_comes_from_the_newest_base_that_covers_it() -> None:
+    cluster = Cluster(base_commands=4)
+    last = cluster.last()
+    cluster.split(at=key_hash("tally", HIGH) + 1)
+    lose_nodes(cluster.world, "n1", "n3")
+    recover(cluster.world, "n1", "n3", dated=True)
+    cluster.store.run(2_000)
+    cluster.add(8, *[HIGH] * 4)
+    cluster.store.run(1_500)
+    cluster.store.refuses = lambda name: name.startswith(BASES)
+    cluster.split()
+    forget_bases(cluster.store, CHILD)
+    cluster.drop(lambda part: part.shard != SYSTEM_SHARD and part.last > last)
+    assert cluster.restored(latest=True) == [[7], [7, 8, 8, 8, 8]]
