@@ -173,8 +173,8 @@ def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardI
 
     pasts: the restore sources of the usable shards.
 
-    A split is ignored if its parent is not in the map, because a recovery lost the parent too. Raises ArchiveDamaged if the map
-    and the logs disagree.
+    A split is ignored if its parent is unknown, because a recovery may have lost the parent too. The child then needs a base.
+    Raises ArchiveDamaged if the map and the logs disagree.
     """
     assert metadata.shard_map is not None, "replay_decisions has found one"
     starts = {each.shard: each.start for each in metadata.shard_map.shards}
@@ -187,7 +187,10 @@ def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardI
                 what = f"shards {owner} and {child} start at the same hash: a recovery is only partly archived"
                 raise ArchiveDamaged(what, object=f"shard {child}")
             starts[child] = splits[child].split.at
-        elif child not in catalog.divisions and (base := pasts[child].base) is not None and base.end.start not in owners:
+            continue
+        base = pasts[child].base if child in pasts else None
+        is_orphan = child not in catalog.divisions or (child in splits and base is not None and base.name.shard == child)
+        if is_orphan and base is not None and base.end.start not in owners:
             parent = owners[max(start for start in owners if start < base.end.start)]
             if not _may_be_abandoned(catalog, metadata, pasts[child], parent):
                 starts[child], owners[base.end.start] = base.end.start, child

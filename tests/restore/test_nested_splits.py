@@ -83,3 +83,16 @@ def test_a_child_without_data_comes_from_the_newest_base_that_covers_it() -> Non
     forget_bases(cluster.store, CHILD)
     cluster.drop(lambda part: part.shard != SYSTEM_SHARD and part.last > last)
     assert cluster.restored(latest=True) == [[7], [7, 8, 8, 8, 8]]
+
+
+def test_a_base_counts_even_if_the_split_is_in_the_log_of_an_unknown_shard() -> None:
+    cluster = Cluster()
+    ends = {shard: cluster.last(shard) for shard in (SYSTEM_SHARD, PARENT)}
+    cluster.split()
+    cluster.add(8, HIGH)
+    cluster.split(CHILD, key_hash("tally", HIGH))
+    for shard, last in ends.items():
+        cluster.lose_after(shard, last)
+    forget_bases(cluster.store, CHILD)
+    assert cluster.restored(latest=True) == [[7], [7, 8]]
+    assert cluster.plan().unverified
