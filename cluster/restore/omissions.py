@@ -28,7 +28,7 @@ from cluster.storage.keys import INDEX_MAX
 def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> list[LeftOut]:
     """Return the omissions that a plan reports, together with those that the audit finds. Raises ArchiveDamaged."""
     audit, latest = [_Audit(archive, catalog, layout, metadata) for layout in (ending.layout, ending.latest)]
-    rows = [*ending.left_out, *_unreported_commands(audit, catalog, ending)]
+    rows = [*ending.left_out, *_unreported_commands(audit, catalog, ending), *_copied_commands(audit, catalog)]
     for base in sorted([base for line in catalog.lines.values() for base in line.bases]):
         if found := list(audit.only_in(base)):
             in_latest = not any(latest.only_in(base))
@@ -89,6 +89,13 @@ def _unreported_commands(audit: _Audit, catalog: Catalog, ending: Ending) -> Ite
                 yield LeftOut(shard, min(len(omitted), commands), commands, omitted[0][0], in_latest=False)
 
 
+def _copied_commands(audit: _Audit, catalog: Catalog) -> Iterator[LeftOut]:
+    """Summarize, by recovered shard, the omitted commands of its ancestors that only its own log contains."""
+    for shard in sorted({shard for shard, number in catalog.lines if number} - {SYSTEM_SHARD}):
+        if copied := sorted(audit.only_copied(shard).values()):
+            yield LeftOut(shard, len(copied), sum([count for _, count in copied]), copied[0][0], in_latest=False)
+
+
 class _Audit:
     """A comparison of the archived commands and bases with the sources of the restored shards."""
 
@@ -98,6 +105,15 @@ class _Audit:
         self._starts = [each.start for each in layout.shards]
         self._sources = [(layout.sources[each.shard].shard, layout.pasts[each.shard]) for each in layout.shards]
         self._pasts = dict(self._sources)
+        self._known = {
+            source: max([past.last, *[line.logged for line in catalog.lines.of(source).values()]])
+            for source, past in sorted(self._sources, key=lambda each: each[1].last)
+        }
+        """The last index of each source's shard that is restored or in its own archived log."""
+        self._shortest = dict(
+            sorted([(past.lineage.line, self._known[source]) for source, past in self._sources], reverse=True)
+        )
+        """The lowest such index of each timeline."""
         self._system = layout.pasts[SYSTEM_SHARD]
         self._has_overlaps = any(layout.sources[each.shard].end > each.end for each in layout.shards)
         self._mapped = set() if metadata.shard_map is None else {each.shard for each in metadata.shard_map.shards}
@@ -160,6 +176,31 @@ class _Audit:
                 if count and entry.now_ms <= self._catalog.at_ms:
                     yield entry.now_ms, count
 
+    def only_copied(self, shard: ShardId) -> dict[LogIndex, tuple[int, int]]:
+        """Like `omitted`, by index, for the commands of other shards' documents that follow those shards' archived logs.
+
+        A child that was loaded from an ancestor's log ships those entries again, and may have their only copy.
+        """
+        found = {}
+        for line in self._catalog.lines.of(shard).values():
+            lineage, last = line.lineage, self._last_copy(shard, line.lineage)
+            first = min([self._shortest.get(number, last) for number in (0, *lineage.parent.numbers)])
+            for segment in entries_after([each for each in line.segments if max(each.first, first + 1) <= last], first):
+                for index, payload in commands_of(self._archive, segment._replace(last=min(segment.last, LogIndex(last)))):
+                    entry = decode_entry(payload)
+                    count = sum(
+                        source != shard and index > self._known[source] and past.lineage == lineage.until(past.last)
+                        for source, past in [
+                            self._source_at(key_hash(each.space, each.key)) for each in entry.commands if each.key
+                        ]
+                    )
+                    if count and entry.now_ms <= self._catalog.at_ms:
+                        found[index] = entry.now_ms, count
+        return found
+
+    def _source_at(self, at: int) -> tuple[ShardId, RestoreSource]:
+        return self._sources[bisect_right(self._starts, at) - 1]
+
     def _doubtful(self, shard: ShardId) -> Iterator[LogSegment]:
         """Yield the segments that must be read."""
         lines, inherited = self._catalog.lines.of(shard), self._last_inherited(shard)
@@ -186,7 +227,7 @@ class _Audit:
 
     def _is_accounted_for(self, segment: LogSegment, index: LogIndex, time_ms: int, at: int) -> bool:
         """Whether a command for the hash `at` is restored, or was abandoned by a recovery."""
-        source, past = self._sources[bisect_right(self._starts, at) - 1]
+        source, past = self._source_at(at)
         lineage = self._catalog.lines[segment.shard, segment.line].lineage
         # An ancestor has a different entry at this index. So may a descendant, whose timeline of this number can fork earlier.
         is_same_log = source == segment.shard or (source > segment.shard and index >= lineage.fork)

@@ -10,7 +10,7 @@ from cluster.shardmap.hashing import key_hash
 from tests.core.recoveries import recover
 from tests.core.replicas.test_quorum_recovery import lose as lose_nodes
 from tests.core.replicas.test_recovery_ranges import CHILD, KEYS, PARENT
-from tests.restore.test_divided_histories import HIGH, Cluster, _one_release_and_no_old_nodes  # noqa: F401
+from tests.restore.test_divided_histories import HIGH, LOW, Cluster, _one_release_and_no_old_nodes, child_on_lost_nodes  # noqa: F401
 from tests.restore.test_restore import forget_bases
 
 pytestmark = pytest.mark.slow
@@ -96,3 +96,14 @@ def test_a_base_counts_even_if_the_split_is_in_the_log_of_an_unknown_shard() -> 
     forget_bases(cluster.store, CHILD)
     assert cluster.restored(latest=True) == [[7], [7, 8]]
     assert cluster.plan().unverified
+
+
+def test_commands_of_a_parent_that_only_its_recovered_child_has_archived_are_reported() -> None:
+    cluster = Cluster(nodes=5)
+    last = cluster.last()
+    cluster.add(8, LOW)
+    child_on_lost_nodes(cluster)
+    recover(cluster.world, "n3", "n4", "n5", store=cluster.store)
+    cluster.store.run(3_000)
+    cluster.lose_after(PARENT, last)
+    assert [(row.shard, row.commands) for row in cluster.plan(latest=True).left_out] == [(CHILD, 1)]
