@@ -29,6 +29,7 @@ _PRIVACY = ("documents/declaration", "documents/deploy", "documents/views", "sha
 SEARCHES = (
     Search("ordinary", 4, ("core", "raft", "session", "shard", "shardmap", "storage", "workers")),
     Search("disasters", 2, ("archive", "core/archiving", "core/replicas", "overview", "placement", "restore")),
+    Search("composed", 0, ("archive", "restore")),
     Search("fuzz", 3, ("client", "documents", "gateway", "http2", "node", "security", "transport"), "tests"),
     Search("matrix", 0, _PRIVACY, "tests/chaos/privacy/test_matrix.py::test_all_pairs_keep_their_secrets"),
     Search("prices", 0, ("documents/sandbox", "documents/state"), "tests/documents/prices"),

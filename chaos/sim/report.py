@@ -29,7 +29,7 @@ def lines_of(scenario: Scenario, outcome: Outcome) -> list[str]:
     if scenario.large is not None:
         lines += ["", "nodes"] + [f"  {member}" for member in scenario.large.members]
     if scenario.disasters is not None:
-        lines += ["", "disasters"] + [f"  {disaster}" for disaster in scenario.disasters.disasters]
+        lines += ["", "disasters"] + [f"  {each}" for each in (*scenario.disasters.steps, *scenario.disasters.disasters)]
     if scenario.privacy is not None:
         lines += ["", f"episodes, interrupted by {scenario.privacy.interruption or 'nothing'}"]
         lines += [f"  {episode}" for episode in scenario.privacy.episodes]

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from chaos.authored.steps import Step
 from chaos.sim.disasters.plan import Disaster
+from chaos.sim.disasters.plan import Step as ComposedStep
 from chaos.sim.privacy.plan import Episode
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario
@@ -59,6 +60,7 @@ class Shrinker:
         while size != (size := self._size()) and self.best.runs < self._runs_max:
             if self.best.scenario.disasters is not None:
                 self._shrink_list(self.best.scenario.disasters.disasters, self._with_disasters)
+                self._shrink_list(self.best.scenario.disasters.steps, self._with_composed_steps)
             if self.best.scenario.privacy is not None:
                 self._shrink_list(self.best.scenario.privacy.episodes, self._with_episodes)
             self._shrink_list(self.best.scenario.faults, lambda kept: replace(self.best.scenario, faults=tuple(kept)))
@@ -83,6 +85,10 @@ class Shrinker:
         assert self.best.scenario.disasters is not None
         return replace(self.best.scenario, disasters=replace(self.best.scenario.disasters, disasters=tuple(kept)))
 
+    def _with_composed_steps(self, kept: Sequence[ComposedStep]) -> Scenario:
+        assert self.best.scenario.disasters is not None
+        return replace(self.best.scenario, disasters=replace(self.best.scenario.disasters, steps=tuple(kept)))
+
     def _with_episodes(self, kept: Sequence[Episode]) -> Scenario:
         assert self.best.scenario.privacy is not None
         return replace(self.best.scenario, privacy=replace(self.best.scenario.privacy, episodes=tuple(kept)))
@@ -97,6 +103,7 @@ class Shrinker:
             scenario.bounds,
             scenario.rollouts,
             scenario.disasters.disasters if scenario.disasters is not None else (),
+            scenario.disasters.steps if scenario.disasters is not None else (),
             scenario.privacy.episodes if scenario.privacy is not None else (),
         )
         steps = scenario.authored.steps if scenario.authored is not None else ()

@@ -26,6 +26,9 @@ Jobs = Annotated[int, typer.Option("--jobs", help="Number of parallel processes.
 Disasters = Annotated[
     bool, typer.Option("--disasters", help="Run the disaster suite, in which a simulated operator recovers the cluster.")
 ]
+Composed = Annotated[
+    bool, typer.Option("--composed", help="Run the composed suite, which builds disasters from random small actions.")
+]
 Privacy = Annotated[
     bool,
     typer.Option(
@@ -58,6 +61,7 @@ def sim(
     ] = False,
     jobs: Jobs = 2,
     disasters: Disasters = False,
+    composed: Composed = False,
     episode: Episode = "",
     privacy: Privacy = False,
     large: Large = False,
@@ -70,7 +74,8 @@ def sim(
 
     With --disasters, a majority or the whole cluster is destroyed, a command halts replicas, or the archive is replaced. A
     simulated operator follows the advice of `moot status`, and no recovery command may lose more data than it announces.
-    --episode runs one short, scripted disaster or maintenance task.
+    --episode runs one short, scripted disaster or maintenance task. --composed builds disasters from random small actions on an
+    idle cluster, and plans restores from many states of its archive.
 
     With --privacy, each seed runs twice with different hidden values, and a viewer must receive identical bytes. Together, the
     seeds must cover every scripted action in every circumstance of the viewer, such as watching live, being out of flow-control
@@ -87,8 +92,8 @@ def sim(
 
     Example: moot chaos sim --seeds 200 --jobs 2; moot chaos sim --seed 42; moot chaos sim test_cards.py::Table
     """
-    if test and (disasters or episode or privacy or large):
-        option = "--episode" if episode else "--disasters" if disasters else "--privacy" if privacy else "--large"
+    suites = {"--episode": episode, "--disasters": disasters, "--composed": composed, "--privacy": privacy, "--large": large}
+    if test and (option := next((name for name, given in suites.items() if given), "")):
         raise WrongUsage(f"{option} has its own workload and cannot be combined with a test file", next_step="omit one of them")
     if test:
         from cluster.cli.chaos_authored import run_again, run_test
@@ -101,7 +106,7 @@ def sim(
         raise WrongUsage(
             "--only and --pdb apply only when repeating one run of a test file", next_step="add FILE::CLASS and --seed"
         )
-    suite = _suite(episode, disasters=disasters, privacy=privacy, large=large)
+    suite = _suite(episode, disasters=disasters, composed=composed, privacy=privacy, large=large)
     if seed is not None:
         return _one(seed, suite)
     from chaos.sim.batch import sweep
@@ -131,15 +136,17 @@ def sim(
     return Exit.NO if totals.failures or incomplete else Exit.DONE
 
 
-def _suite(episode: str, *, disasters: bool, privacy: bool, large: bool) -> Suite:
-    from chaos.sim.batch import DISASTERS, LARGE, ORDINARY, PRIVACY, ROUTINES, SCRIPTED
+def _suite(episode: str, *, disasters: bool, composed: bool, privacy: bool, large: bool) -> Suite:
+    from chaos.sim.batch import COMPOSED, DISASTERS, LARGE, ORDINARY, PRIVACY, ROUTINES, SCRIPTED
 
+    if composed and (disasters or episode or privacy or large):
+        raise WrongUsage("--composed cannot be combined with another suite", next_step="omit one of the options")
     if large and (disasters or episode or privacy):
         raise WrongUsage("--large cannot be combined with another suite", next_step="omit one of the options")
     if privacy and (disasters or episode):
         raise WrongUsage("--privacy cannot be combined with --disasters or --episode", next_step="omit one of the options")
     if not episode:
-        return LARGE if large else PRIVACY if privacy else DISASTERS if disasters else ORDINARY
+        return COMPOSED if composed else LARGE if large else PRIVACY if privacy else DISASTERS if disasters else ORDINARY
     episodes = SCRIPTED | ROUTINES
     if episode not in episodes:
         raise WrongUsage(f"there is no episode {episode!r}", next_step=f"choose one of {', '.join(sorted(episodes))}")
@@ -193,6 +200,7 @@ def shrink(
     runs: Annotated[int, typer.Option("--runs", help="Maximum number of runs.", min=1)] = 400,
     mutant: Annotated[str, typer.Option("--mutant", help="Mutant to apply first (see `moot chaos mutants`).")] = "",
     disasters: Disasters = False,
+    composed: Composed = False,
     episode: Episode = "",
     privacy: Privacy = False,
     large: Large = False,
@@ -214,7 +222,7 @@ def shrink(
 
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
-    suite = _suite(episode, disasters=disasters, privacy=privacy, large=large)
+    suite = _suite(episode, disasters=disasters, composed=composed, privacy=privacy, large=large)
     if mutant and not suite.option:
         suite = MUTANTS[mutant].reach.suite
     scenario = suite.draw(seed)
@@ -232,7 +240,9 @@ def shrink(
             "what": small.outcome.violation,
             "faults": [str(fault) for fault in after.faults],
             "work": [str(work) for work in after.work],
-            "disasters": [str(disaster) for disaster in after.disasters.disasters] if after.disasters else [],
+            "disasters": [str(each) for each in (*after.disasters.steps, *after.disasters.disasters)]
+            if after.disasters
+            else [],
             "episodes": [str(each) for each in after.privacy.episodes] if after.privacy else [],
             "before": {"faults": len(before.faults), "work": len(before.work)},
         }

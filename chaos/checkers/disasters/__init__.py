@@ -10,6 +10,7 @@
 | archives | an archive that `moot status` reports as complete can be restored | `archives.py` |
 | archives | no new object makes a restore lose commands that the operator has not abandoned | `growth.py` |
 | archives | a point-in-time restore omits no archived command silently | `targets.py` |
+| archives | the same holds for reordered uploads, damaged objects and retention, in composed runs | `restores.py` |
 
 `folder.py` lets the checkers read an archive without affecting the run.
 """

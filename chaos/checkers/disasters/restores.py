@@ -2,8 +2,8 @@
 
 Invariants:
 - A command of which an intact object has a copy is restored or reported, whichever other objects are missing or corrupt.
-- Once an archive can be restored, neither uploads nor retention make it unrestorable, or make `--latest` lose a command that the
-  operator has not given up.
+- Once an archive can be restored, neither uploads nor retention make it unrestorable, or make `--latest` lose a command that
+  the operator has not given up.
 
 Like `targets.py`, the checker finds the commands in the objects themselves.
 """
@@ -48,7 +48,7 @@ def check_restores(world: DisasterWorld) -> None:
         contents = Contents(world, cluster, uploaded_ms)
         uploads = {name: at_ms for name, at_ms in uploaded_ms.items() if name.startswith(LOGS) or name.endswith("/end")}
         kinds = list(filter(None, contents.moments()))
-        if not kinds:
+        if not kinds or not uploads:
             continue
         for _ in range(ORDERS):
             lost_ms = max(source.choices(list(uploads.values()), k=3))

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from chaos.checkers.disasters.restores import check_retention
+from chaos.checkers.violation import Violation
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
 from chaos.sim.disasters.plan import Action, Step
 from chaos.sim.disasters.stage import RETRY_S, Stage
@@ -62,7 +63,9 @@ class Composer:
         """Perform the steps without the operator, and then end all partitions and stalls."""
         world, stage = self._world, self._stage
         await stage.write()
-        await stage.complete_archive()
+        await asyncio.wait([world.loop.begin(stage.complete_archive())], timeout=RECOVERY_S)
+        if not world.archives.was_complete:
+            raise Violation("repairs", f"a new cluster does not complete its archive: {self._operator.trouble}")
         for step in steps:
             world.note("step", step.action.name.lower(), "")
             task = world.loop.begin(self._perform(step))
@@ -146,7 +149,8 @@ class Composer:
 
     async def _hold(self, source: random.Random) -> None:
         replicas = [each for name in self._reachable for each in self._world.nodes[name].core.replicas.values()]
-        for chosen in source.sample(pool := [each for each in replicas if each.leads] or replicas, min(1, len(pool))):
+        if replicas:
+            chosen = source.choice([each for each in replicas if each.leads] or replicas)
             names = source.choice(([chosen.node], self._world.names))
             prefix = source.choice(("", "", LOGS, LOGS, BASES, f"{BASES}{chosen.id:05}"))
             self._world.note("held", ",".join(names), f"{prefix}*")
@@ -177,7 +181,7 @@ class Composer:
                 return
 
     async def _join(self, source: random.Random) -> None:
-        while not self._lost and self._machines.existing and await self._operator.add_node():
+        while not self._lost and self._machines.existing and await self._operator.add_node():  # noqa: ASYNC110
             await asyncio.sleep(RETRY_S)
 
     async def _retain(self, source: random.Random) -> None:

@@ -1,0 +1,42 @@
+"""Tests the simulator suite that composes disasters from small actions. `make fuzz` runs fresh seeds."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.sim.batch import COMPOSED
+from chaos.sim.disasters.plan import Action
+from chaos.sim.report import failure_lines
+from chaos.sim.run import run
+from cluster.archive.retention import Needed
+from cluster.restore import restore
+from tests.seeds import first_seed, fuzz_seed
+
+FRESH_SEEDS = 20
+
+
+def test_the_seeds_draw_every_action():
+    assert {step.action for seed in range(30) for step in COMPOSED.draw(seed).disasters.steps} == set(Action)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("offset", range(1 if fuzz_seed() is None else FRESH_SEEDS))
+def test_a_seed_passes(offset):
+    outcome = run(COMPOSED.draw(first_seed() + offset))
+    assert not outcome.failed, "\n".join(failure_lines(outcome, suite=COMPOSED))
+    assert outcome.marks["targets_checked"]
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("owner", "name", "result", "first", "violation"),
+    [
+        (restore, "newest_sources", [], 244, "uploads have made a restore lose"),
+        (restore, "audited", [], 200, "silently omits"),
+        (Needed, "has_base", False, 200, "retention has made"),
+    ],
+)
+def test_a_planted_bug_is_found(monkeypatch, owner, name, result, first, violation):
+    monkeypatch.setattr(owner, name, lambda *arguments, **options: result)
+    assert any(violation in run(COMPOSED.draw(seed)).violation for seed in range(first, first + 60))
