@@ -94,6 +94,7 @@ def unarchived_child_overlooked(patch: Patch) -> None:
 @mutant("a narrow base makes a restore undo a recovery", _in("stale-range-of-unarchived-child"), checker="archives")
 def narrow_base_kept(patch: Patch) -> None:
     patch.set(gaps, "_narrow_bases", lambda *arguments: [])
+    patch.set(restore, "newest_sources", lambda *arguments, **options: [])  # the checker plans with `--latest`
 
 
 @mutant("a plan's audit skips all entries before a fork", _in("child-archived-after-recovery"), checker="losses")
