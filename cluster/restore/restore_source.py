@@ -562,9 +562,12 @@ def _is_refuted(lines: LogLineages, division: Division, lineage: Lineage) -> boo
 def _is_split_off_later(divisions: Divisions, shard: ShardId, lineage: Lineage, cuts: Cuts) -> bool:
     """Whether this history of a shard, or of one of its ancestors, began after the cuts."""
     while found := origins(divisions, shard, lineage):
-        shard, lineage = found[0].shard, found[0].lineage
-        if cuts.get((shard, lineage.line), INDEX_MAX) < found[0].at:
+        # A survivor ships the split again, so a fallback to the earlier timeline cuts only that copy.
+        copies = [each for each in found if each._replace(lineage=found[0].lineage) == found[0]]
+        kept = next((each for each in copies if each.at <= cuts.get((each.shard, each.line), INDEX_MAX)), None)
+        if kept is None:
             return True
+        shard, lineage = kept.shard, kept.lineage
     return False
 
 

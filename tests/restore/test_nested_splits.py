@@ -6,6 +6,7 @@ import pytest
 
 from cluster.archive.names import BASES
 from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.restore.catalog import Archive, read_catalog
 from cluster.shardmap.hashing import key_hash
 from tests.core.recoveries import recover
 from tests.core.replicas.test_quorum_recovery import lose as lose_nodes
@@ -107,3 +108,16 @@ def test_commands_of_a_parent_that_only_its_recovered_child_has_archived_are_rep
     cluster.store.run(3_000)
     cluster.lose_after(PARENT, last)
     assert [(row.shard, row.commands) for row in cluster.plan(latest=True).left_out] == [(CHILD, 1)]
+
+
+def test_a_split_stays_if_only_its_copy_in_a_later_timeline_is_cut() -> None:
+    cluster = Cluster()
+    cluster.split()
+    last = cluster.last()
+    lose_nodes(cluster.world, "n1", "n3")
+    recover(cluster.world, "n1", "n3", dated=True)
+    cluster.store.run(2_000)
+    catalog = read_catalog(Archive(cluster.store, ""))
+    assert len(catalog.divisions[CHILD]) == 2
+    catalog.cuts = catalog.cuts_to_end(PARENT, catalog.lines[PARENT, 0].lineage, last)
+    assert CHILD in catalog.pasts()[0]
