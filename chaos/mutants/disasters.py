@@ -183,6 +183,11 @@ def archived_code_not_sent(patch: Patch) -> None:
     patch.set(BundleFetch, "install", lambda fetch, part, earlier, batch: None)
 
 
+@mutant("`moot status` does not report code that no node has", _in("vanished-code"), checker="repairs")
+def lost_code_unreported(patch: Patch) -> None:
+    patch.set(BundleFetch, "find_lost", lambda fetch, peers: [])
+
+
 @mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")
 def unwell_survivor_ignored(patch: Patch) -> None:
     def surveyed(survivors: Survivors) -> Any:

@@ -65,6 +65,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     space_feed.py          `moot space feed`
     space_deploy.py        `moot space deploy`, `rollback`, `retry`
     space_check.py         `moot space deploy --check`
+    space_restore_code.py  `moot space restore-code`
     space_restore_fields.py  `moot space restore-fields`
     space_explain.py       `moot space explain`
     space_schema.py        `moot space schema`

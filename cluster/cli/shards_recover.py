@@ -20,6 +20,7 @@ from cluster.cli.reach import Cluster, run
 from cluster.command_errors import CommandFailed, Refused, WrongUsage
 from cluster.errors import InvalidRequest, NothingSurvives
 from cluster.ids import NodeId, ShardId
+from cluster.overview import lost_code
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
@@ -108,6 +109,8 @@ def recover(
     for _, problem in sorted(work.problems.items()):
         say(f"archive: {problem}", "yellow")
     say_unarchived(work.files_unarchived)
+    for row in work.lost_code:
+        say(f"{lost_code.describe(row)}; {lost_code.REMEDY}", "yellow")
     if not (give_up or dry_run or plan.done):
         _check_nothing_given_up(plan, offer=not archive and work.archives)
     _show(plan, work.lost_erasures, offer=not archive and work.archives)
@@ -119,7 +122,7 @@ def recover(
     if not dry_run:
         cluster.forget(plan.lost)
     erasures = [each._asdict() for each in work.lost_erasures]
-    lacks = {"archive_problems": dict(work.problems), "files_unarchived": work.files_unarchived}
+    lacks = {"archive_problems": dict(work.problems), "files_unarchived": work.files_unarchived, "code_lost": work.lost_code}
     if_json({**_row(plan, done=not dry_run), "lost_erasures": erasures, **lacks})
     if dry_run:
         say("\nnothing changed", hint="to run it, replace --dry-run with --unsafe --reason TEXT")

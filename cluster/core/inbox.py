@@ -403,6 +403,7 @@ class Inbox:
 
     def _on_reset(self, node: NodeId, item: ResetItem, now_ms: float) -> None:
         """Handle a peer's notice that its responses to local streams may be lost, and that it has closed its watches here."""
+        self._bundles.responses_lost(node)
         self._streams.node_lost(node, now_ms)
         self._context.schedule.close_node(self._context.replicas, node)
 

@@ -331,8 +331,10 @@ class NodeCore:
         self._parts_due_ms = now_ms
         """The earliest deadline of any background task, valid until `Schedule.parts_called` is set."""
         archiving: tuple[BackgroundTask, ...] = ()
+        self._lost_code: LostCode | None = None
         if self.archiver is not None:
-            archiving = self.archiver, LostCode(context, self.archiver.downloads, self._take_code)
+            self._lost_code = LostCode(context, self.archiver.downloads, self._take_code)
+            archiving = self.archiver, self._lost_code
         self._parts_after: tuple[BackgroundTask, ...] = (
             self.streams,
             self.routes.unreachable_leaders,
@@ -731,7 +733,7 @@ class NodeCore:
             self._transfers.start(replica, now_ms, self._turn)
 
     def install_code(self, part: bytes, earlier: Sequence[bytes]) -> None:
-        """Store code that is sent during a recovery. See `BundleFetch.install`."""
+        """Store code that an operator sends. See `BundleFetch.install`."""
         self._bundles.install(part, earlier, self._turn.batch)
         self._compilations.retry_apply()
 
@@ -947,6 +949,11 @@ class NodeCore:
         """Whether this node or a responsive peer is still fetching code."""
         peers = self._heartbeats.lacking_code & self.connected
         return self.liveness.lacks_code or any(map(self.liveness.acknowledges, peers))
+
+    def find_lost_code(self) -> list[bytes]:
+        """Return the hashes of the code that this node is missing, and that neither its peers nor the archive have supplied."""
+        lost = self._bundles.find_lost(self._heartbeat_peers())
+        return lost if self._lost_code is None else [code for code in lost if code in self._lost_code.overdue]
 
     def bundle(self, code_hash: bytes) -> bytes | None:
         """The bytes of a bundle, if this node has them."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from cluster.ids import SYSTEM_SHARD
-from cluster.overview import divergences
+from cluster.overview import divergences, lost_code
 from cluster.overview.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.halts import frozen_warnings, remedy_of, text_of
 from cluster.overview.releases import mixture, python_mixture
@@ -109,6 +109,9 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding(
             "warning", "reserves", text, f"keep the disk of {node}: it deletes each reserve once there are two copies"
         )
+    for row in data.get("code_lost", ()):
+        # Earlier code may be unused, and an error would block rolling restarts for as long as its source is not found.
+        yield _finding("error" if row["current"] else "warning", "lost_code", lost_code.describe(row), lost_code.REMEDY)
     lagging = {(row["shard"], row["node_id"]) for row in data["replicas_lagging"]}
     for row in data["halted"]:
         if (row["shard"], row["node_id"]) in lagging:

@@ -19,6 +19,7 @@ from cluster.errors import ClusterError, InvalidRequest, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
+from cluster.overview.lost_code import find_lost
 from cluster.overview.recovery_messages import (
     code_fields,
     continuation_fields,
@@ -75,6 +76,7 @@ class Recovery:
 
     `plan` sets these attributes:
     archives: whether the cluster has an archive that all surviving nodes still use.
+    lost_code: the code that no survivor has, if the archive is not used (see `find_lost`).
     lost_erasures: the erasures that the archive records but the plan does not preserve.
     problems: the problem with each unusable archive object, by name.
     files_unarchived: the number of files that commands uploaded and that are not archived (see `Lacks`).
@@ -110,6 +112,7 @@ class Recovery:
         """The documents that the first plan reported as lost because their packs are unreadable."""
         self._on_step: Callable[[str], None] = lambda step: None
         self.archives = False
+        self.lost_code: list[dict[str, Any]] = []
         self.lost_erasures: list[ErasedName] = []
         self.problems: Mapping[str, str] = {}
         self.files_unarchived = 0
@@ -129,7 +132,9 @@ class Recovery:
         status = statuses[0]
         objections = {each.node_id: each.archive.ended for each in statuses if each.archive.ended}
         self.archives = status.HasField("archive") and not objections
-        if self._open_archive is not None:
+        if self._open_archive is None:
+            self.lost_code = await find_lost(dict(zip(self._survivors.values(), statuses, strict=True)))
+        else:
             check_objections(objections)
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
             replicas = [each for survey in surveys for each in survey.replicas]

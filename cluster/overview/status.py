@@ -11,6 +11,7 @@ from cluster.errors import ClusterError, OutcomeUnknown
 from cluster.overview.calls import REFUSALS, Place, ask_one
 from cluster.overview.divergences import STATUS_KEYS, merged_reports
 from cluster.overview.findings import SLEWED, SLOW, findings, is_archive_complete, lacks_copies
+from cluster.overview.lost_code import find_lost
 from cluster.overview.next_steps import next_step
 from cluster.overview.releases import release_heard, release_of
 from cluster.overview.rows import row_of, value_of
@@ -39,6 +40,7 @@ async def overview_data(
     copies_wanted: the number of replicas that is sufficient, or None for the cluster's replication factor.
     """
     reports: list[Any] = []
+    statuses: dict[Place, Any] = {}
 
     async def collect_reports(address: Place, timeout_s: float) -> None:
         """Collect a node's divergence reports. Failures are ignored, because all replicas of a shard have the same reports."""
@@ -55,6 +57,7 @@ async def overview_data(
         except ClusterError as error:
             return error
         status.version = await release_of(address, status.version)
+        statuses[address] = status
         return status, halted
 
     async def other(node: Any) -> Any:
@@ -132,6 +135,7 @@ async def overview_data(
         "halted": _halted_rows([(answer.node_id, each) for answer, halted in heard for each in halted.halted]),
         "frozen": sorted({f"{each.space}/{each.key}" for _, halted in heard for each in halted.frozen}),
         "divergences": [{key: row[key] for key in STATUS_KEYS} for row in merged_reports(reports)],
+        "code_lost": await find_lost(statuses),
         "exposures": exposures,
         "replicas_lagging": [
             row_of(each) | {"leader": answer.node_id} for answer, _ in heard for each in answer.replicas_lagging

@@ -455,6 +455,7 @@ class GetStatusResponse(_message.Message):
     VOTERS_MISSING_FIELD_NUMBER: _builtins.int
     RECOVERY_UNFINISHED_FIELD_NUMBER: _builtins.int
     SHARDS_RESERVED_FIELD_NUMBER: _builtins.int
+    CODE_LOST_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -571,6 +572,12 @@ class GetStatusResponse(_message.Message):
     def shards_reserved(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The shards for which the serving node keeps a reserve, which is the node's stopped replica from before a quorum recovery."""
 
+    @_builtins.property
+    def code_lost(self) -> _containers.RepeatedCompositeFieldContainer[Global___LostCode]:
+        """Up to 100 bundles that the serving node is missing, and that neither its connected peers nor the archive have supplied.
+        Empty unless the caller may call ListSpaces.
+        """
+
     def __init__(
         self,
         *,
@@ -606,14 +613,47 @@ class GetStatusResponse(_message.Message):
         voters_missing: _abc.Iterable[_builtins.str] | None = ...,
         recovery_unfinished: _abc.Iterable[_builtins.str] | None = ...,
         shards_reserved: _abc.Iterable[_builtins.int] | None = ...,
+        code_lost: _abc.Iterable[Global___LostCode] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetStatusResponse: _TypeAlias = GetStatusResponse  # noqa: Y015
+
+@_typing.final
+class LostCode(_message.Message):
+    """A bundle that a node cannot obtain. See InstallCode."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CODE_HASH_FIELD_NUMBER: _builtins.int
+    SPACES_FIELD_NUMBER: _builtins.int
+    CURRENT_FIELD_NUMBER: _builtins.int
+    code_hash: _builtins.bytes
+    """The hash of the bundle."""
+    current: _builtins.bool
+    """Whether one of these spaces gives this code to new documents."""
+    @_builtins.property
+    def spaces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The spaces whose deployments include it. Empty if only documents or their histories refer to it."""
+
+    def __init__(
+        self,
+        *,
+        code_hash: _builtins.bytes = ...,
+        spaces: _abc.Iterable[_builtins.str] | None = ...,
+        current: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "current", b"current", "spaces", b"spaces"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LostCode: _TypeAlias = LostCode  # noqa: Y015
 
 @_typing.final
 class Expiry(_message.Message):

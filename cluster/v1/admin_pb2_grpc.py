@@ -503,9 +503,9 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def InstallCode(self, request, context):
-        """Stores a bundle from the cluster's archive on this node. A quorum recovery calls this method before it installs documents
-        or entries that need the bundle. Returns when the bundle is durable. Fails unless a recovery has begun, which means that
-        this node has fenced at least one node with BarNodes.
+        """Stores a bundle on this node without deploying it. A quorum recovery calls this method before it installs documents or
+        entries that need the bundle. Returns when the bundle is durable. Fails unless this node has fenced at least one node with
+        BarNodes, or reports `code_lost` in GetStatus.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

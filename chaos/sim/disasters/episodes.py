@@ -31,7 +31,7 @@ from cluster.core.archiving.config import ArchiveConfig
 from cluster.errors import QuorumStands
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shardmap.hashing import HASH_SPACE
-from cluster.storage.engine import Family
+from cluster.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -266,6 +266,28 @@ async def survivor_without_code(stage: Stage) -> None:
         survivor.disk.flip_bit(Family.BUNDLES, stage.world.streams.named("rot/code"), [code_hash])
     stage.restart(N1)
     await stage.write()  # before new nodes get the code from the log
+
+
+@_episode(quiet=True)
+async def vanished_code(stage: Stage) -> None:
+    """There is no archive, and the only survivor has neither the code of its documents nor the space's newer code."""
+    await stage.elect(SYSTEM_SHARD, N1)
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.traffic.deploy()
+    for _ in range(40):  # truncates the log, from which new nodes would get the code
+        await stage.traffic.retry_upgrades()
+    await stage.housekeep()
+    survivor, batch = stage.world.nodes[N1], Batch()
+    for shard in (SYSTEM_SHARD, FIRST):
+        survivor.core.save_records(shard)  # as after a snapshot, there is nothing to replay
+    await stage.housekeep()
+    stage.expect_no_loss()
+    stage.destroy(N2, N3)
+    for code_hash in sorted(survivor.core.metadata.codes):
+        batch.delete(Family.BUNDLES, code_hash)
+    survivor.disk.write(batch)
+    stage.restart(N1)
 
 
 @_episode(nodes=4, archive=PROMPT)

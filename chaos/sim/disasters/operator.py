@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable, Container, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -27,6 +27,7 @@ from cluster.ids import NodeId, ShardId
 from cluster.overview.calls import ask_one
 from cluster.overview.isolation import isolate
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
+from cluster.overview.restore_code import restore_bundles
 from cluster.overview.status import overview_data
 from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.restore.catalog import Archive
@@ -50,6 +51,7 @@ class Interrupted(Exception):
 class DisasterOperator:
     """A simulated operator who polls `moot status` and runs the recommended commands.
 
+    bundles: the code whose source the operator has.
     repairs: how many remedial commands the operator has started.
     healthy_ms: the start time of the last poll that found the cluster healthy.
     trouble: the findings of the last poll, and the last error from a command.
@@ -57,7 +59,8 @@ class DisasterOperator:
     impatience: the probability that the operator interrupts a recovery after each of its steps.
     """
 
-    def __init__(self, world: DisasterWorld) -> None:
+    def __init__(self, world: DisasterWorld, bundles: Sequence[bytes]) -> None:
+        self._bundles = bundles
         self._world = world
         self._machines = world.machines
         self._source = world.streams.named("disasters/operator")
@@ -74,6 +77,7 @@ class DisasterOperator:
             r"moot shards recover --shard (\d+)": lambda shard: self.recover("", frozenset({ShardId(int(shard))})),
             r"moot shards isolate (\d+) (\d+) (\d+)": self.isolate,
             r"^restart (\w+)": self._restart,
+            r"moot space restore-code": self._restore_code,
             r"moot backup release": self._release,
             r"moot node invite": self._add_node,
             r"moot node decommission (\w+)": self._decommission,
@@ -275,6 +279,10 @@ class DisasterOperator:
         node.kill(1.0)
         node.restart()
         return True
+
+    async def _restore_code(self) -> bool:
+        self._types("moot space restore-code")
+        return bool(await restore_bundles(self._machines.places, self._bundles))
 
     async def _release(self) -> bool:
         await ask_one(self._source.choice(self._machines.places), "ReleaseAlarms", per_second=1_000)

@@ -36,7 +36,7 @@ class _Phases:
     def __init__(self, world: DisasterWorld) -> None:
         self._world = world
         self._traffic = Traffic(world)
-        self._operator = DisasterOperator(world)
+        self._operator = DisasterOperator(world, self._traffic.bundles)
 
     async def run(self) -> None:
         world, operator = self._world, self._operator

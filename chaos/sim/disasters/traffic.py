@@ -55,6 +55,7 @@ class Traffic:
 
     changes: whether the administrator splits shards, moves replicas and deploys code at random.
     avoided: the nodes that clients cannot reach.
+    bundles: all code that the administrator has tried to deploy.
     """
 
     def __init__(self, world: DisasterWorld) -> None:
@@ -62,6 +63,7 @@ class Traffic:
         self._source = world.streams.named("disasters/traffic")
         self.changes = True
         self.avoided: set[NodeId] = set()
+        self.bundles = [BUNDLE.encode()]
         self._number = 0
         self._deployments = 0
         self._tasks: list[asyncio.Task[None]] = []
@@ -117,21 +119,29 @@ class Traffic:
         self._deployments += 1
         files = tuple((name, text + b"# deployment %d\n" % self._deployments) for name, text in BUNDLE.files)
         bundle = replace(BUNDLE, files=files).encode()
+        self.bundles.append(bundle)
         payload = msgspec.json.encode({"space": SPACE, "bundle": base64.b64encode(bundle).decode()})
         return await self._call(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
 
     async def deploy_space(self, space: str, bundle: bytes) -> None:
         """Deploy a bundle other than the journal. The checkers ignore its documents, so the calling episode must check them."""
+        self.bundles.append(bundle)
         payload = msgspec.json.encode({"space": space, "bundle": base64.b64encode(bundle).decode()})
         await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "deploy", payload))
 
     async def deploy_parts(self, space: str, parts: list[bytes]) -> None:
         """Like `deploy_space`, but log the bundle in these parts."""
+        self.bundles.append(b"".join(parts))
         requests: list[tuple[str, object]] = [("part", {"space": space, "part": part}) for part in parts]
         requests.append(("deploy_parts", {"space": space, "parts": [bundle_hash(part).hex() for part in parts]}))
         for channel, request in requests:
             payload = msgspec.json.encode(request)
             await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), channel, payload))
+
+    async def retry_upgrades(self) -> None:
+        """Run `moot space retry`, which adds an entry without code to the system shard's log."""
+        payload = msgspec.json.encode({"space": SPACE})
+        await self.insist(Operation(0, Kind.SEND, SYSTEM_SPACE, SYSTEM_KEY, str(OPERATOR), "retry", payload))
 
     async def delete_space(self, space: str) -> None:
         """Delete a space that `deploy_space` has created."""

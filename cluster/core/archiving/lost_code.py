@@ -31,6 +31,9 @@ class LostCode:
         self._cluster_id = context.cluster_id
         self._downloads = downloads
         self._store = store
+        self._requested: frozenset[bytes] = frozenset()
+        self.overdue: frozenset[bytes] = frozenset()
+        """The bundles that were still missing after an attempt to download them."""
         self.deadline_ms = math.inf
 
     def tick(self, now_ms: float) -> None:
@@ -38,6 +41,7 @@ class LostCode:
         missing = self._programs.missing
         if now_ms >= self.deadline_ms:
             self.deadline_ms = math.inf
+            self.overdue, self._requested = self._requested & missing, frozenset(missing)
             for code_hash in sorted(missing):
                 decode = partial(decode_code, cluster=self._cluster_id.hex(), code_hash=code_hash)
                 self._downloads.drop(code_name(code_hash))

@@ -24,6 +24,8 @@ from cluster.storage.engine import Batch
 ASK_EVERY_MS = 200.0
 COLLECT_AGAIN_MS = 2_000.0
 """The timeout for a prefetch, after which the next bundle is tried."""
+VERIFIED_BYTES_MAX = 16 << 20
+"""How much stored code one call of `find_lost` reads. The next call continues with the rest."""
 
 
 @dataclass(slots=True)
@@ -61,6 +63,8 @@ class BundleFetch:
         """The bundles that are not known to be stored locally, in fetch order."""
         self._collected: bytes | None = None
         """The bundle that is currently being prefetched."""
+        self._awaited: NodeId | None = None
+        """The peer that was asked for it, unless the response may have been lost."""
         self._collecting_ms = float("-inf")
 
     def get(self, code_hash: bytes) -> bytes | None:
@@ -90,7 +94,7 @@ class BundleFetch:
                 self._want({code for space in self._metadata.current.spaces for code in space.served_codes})
         self._want(self._programs.missing)
         if self._collected is not None:
-            if now_ms - self._collecting_ms < COLLECT_AGAIN_MS:
+            if self._awaited in peers and now_ms - self._collecting_ms < COLLECT_AGAIN_MS:
                 return
             self._wanted[self._collected] = self._wanted.pop(self._collected)
             self._collected = None
@@ -103,11 +107,33 @@ class BundleFetch:
         self._collected, self._collecting_ms = code_hash, now_ms
         search.requests += 1
         likely = [peer for peer in peers if peer not in search.lacking] or peers
-        turn.send_bulk(likely[search.requests % len(likely)], BundleRequest(code_hash))
+        self._awaited = likely[search.requests % len(likely)]
+        turn.send_bulk(self._awaited, BundleRequest(code_hash))
+
+    def responses_lost(self, node: NodeId) -> None:
+        """Stop waiting for a peer. A new node's first request often arrives before the peer has a connection to respond on."""
+        if node == self._awaited:
+            self._awaited = None
 
     def may_get_more(self, peers: list[NodeId]) -> bool:
         """Return whether any of `peers` may have code that this node is missing."""
         return any(not search.lacking.issuperset(peers) for search in self._wanted.values())
+
+    def find_lost(self, peers: list[NodeId]) -> list[bytes]:
+        """Return the bundles that are missing or corrupt here, except those that the prefetch may still get from `peers`."""
+        lost, verified_bytes = [], 0
+        for code_hash in sorted(self._programs.missing.union(self._wanted)):
+            search = self._wanted.get(code_hash)
+            if search is not None and not search.lacking.issuperset(peers):
+                continue
+            if (bundle := self.get(code_hash)) is None:
+                lost.append(code_hash)
+                continue
+            self._found(code_hash)  # without peers, the prefetch does not check what is stored
+            verified_bytes += len(bundle)
+            if verified_bytes >= VERIFIED_BYTES_MAX:
+                break
+        return lost
 
     def receive(self, node: NodeId, code_hash: bytes, bundle: bytes, batch: Batch) -> bool:
         """Store a bundle from a peer, and return whether it was missing. Raises InvalidRequest on a hash mismatch."""

@@ -54,6 +54,7 @@ ADDED: Final = {
         "archive.restorable": 3,
         "recovery_unfinished": 3,
         "shards_reserved": 3,
+        "code_lost": 3,
     },
     "ListNodes": {"nodes.vitals.files_short": 2, "routers": 3},
     "ListHalted": {"halted.kind": 3, "frozen": 3},

@@ -143,9 +143,9 @@ async def record_recovery(context: AdminContext, request: Row, principal: str) -
 
 
 async def install_code(context: AdminContext, request: Row) -> Row:
-    """AdminService.InstallCode: install a bundle from the archive, or one chunk of it. Raises InvalidRequest."""
-    if not context.core.barred:
-        raise InvalidRequest("cannot install code outside a recovery: this node has not fenced any lost nodes")
+    """AdminService.InstallCode: install a bundle, or one chunk of it. Raises InvalidRequest."""
+    if not (context.core.barred or context.core.find_lost_code()):
+        raise InvalidRequest("cannot install code outside a recovery: this node has neither fenced a node nor lost any code")
     context.core.install_code(request["part"], request["earlier_parts"])
     await make_durable(context)
     return {}

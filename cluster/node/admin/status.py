@@ -15,11 +15,12 @@ from collections.abc import Iterator, Mapping
 from statistics import median
 
 import cluster
+from cluster.access import Role
 from cluster.config import address_text
 from cluster.core.node_core import NodeCore
 from cluster.core.replicas.lagging import Lagging
 from cluster.gossip.messages import Load, State
-from cluster.ids import NodeId, ShardId, name_of
+from cluster.ids import NodeId, Principal, ShardId, name_of
 from cluster.node.admin.context import AdminContext, Row, in_pieces, to_row
 from cluster.node.admin.document_time import documents_ahead
 from cluster.node.admin.leader_messages import Maintenance
@@ -33,6 +34,7 @@ from cluster.shardmap.nodes import HOST_PREFIX, not_to_lead
 
 LAGGING_SHOWN_MAX = 100
 """The most lagging replicas in one response. If a node stops accepting entries, all of its replicas lag."""
+LOST_CODE_SHOWN_MAX = 100
 UNREADABLE_SHOWN_MS = 60_000.0
 """How long undecodable messages are reported. This is generous, because some message types are sent infrequently."""
 
@@ -75,6 +77,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         ),
         "recovery_unfinished": sorted(core.recovery.unfinished(core.routes.is_led)),
         "shards_reserved": core.recovery.reserved,
+        "code_lost": _lost_code(core, principal),
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
         "copies_wanted": core.metadata.current.placement.replication_factor,
@@ -222,6 +225,19 @@ def _clocks_ahead_ms(core: NodeCore) -> Mapping[NodeId, int]:
         return {}
     median_ms = median([0.0, *ahead_ms.values()])
     return {node: round(ms - median_ms) for node, ms in {**ahead_ms, core.node: 0.0}.items()}
+
+
+def _lost_code(core: NodeCore, caller: str) -> list[Row]:
+    """Return the code that this node cannot obtain, current code first, if the caller may list spaces."""
+    access = core.metadata.current.access
+    if access.secure and not access.allows(Principal.parse(caller), Role.OBSERVER):
+        return []
+    rows: dict[bytes, Row] = {code: {"code_hash": code, "spaces": [], "current": False} for code in core.find_lost_code()}
+    for space in core.metadata.current.spaces if rows else ():
+        for code in rows.keys() & {each.code_hash for each in space.walked}:
+            rows[code]["spaces"].append(space.name)
+            rows[code]["current"] |= code in space.served_codes
+    return sorted(rows.values(), key=lambda row: not row["current"])[:LOST_CODE_SHOWN_MAX]
 
 
 def _archive_progress(core: NodeCore) -> Row | None:

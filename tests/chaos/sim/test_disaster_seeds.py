@@ -30,6 +30,7 @@ FOUND = {
     7820071: "a restore followed a later recovery that had continued a child from before its split",
     7830082: "an episode waited for a gap, but had written fewer entries than the log retains",
     7860042: "a plan dated the end of a child by entries that its parent had logged after the split",
+    7850111: "a new node waited for a lost response to its request for code, and then became the only survivor",
 }
 """The regression seeds, each with the bug that it found."""
 

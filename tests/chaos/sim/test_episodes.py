@@ -23,6 +23,7 @@ from tests.seeds import first_seed, share
 RARER = (
     "unwell_survivor_ignored",
     "only_voter_given_up",
+    "lost_code_unreported",
     "base_cut_to_old_range",
     "empty_child_kept",
     "parent_narrowed_by_reserve",

@@ -43,6 +43,23 @@ def test_bundles_that_take_longer_than_a_peer_is_waited_for_are_taken_all_the_sa
     assert {code_hash: fetch.get(code_hash) for code_hash in CODE} == CODE
 
 
+@pytest.mark.parametrize("disconnects", [False, True])
+def test_a_prefetch_does_not_wait_for_a_response_that_cannot_arrive(disconnects: bool) -> None:
+    metadata: Any = SimpleNamespace(codes=frozenset(CODE), current=SimpleNamespace(version=1))
+    fetch = BundleFetch(BundleStore(MemoryEngine()), metadata, Mock(missing=set(), named=set()))
+    peers, turn = [NodeId("n2"), NodeId("n3")], ReadyBuilder()
+    fetch.collect(peers, 0, turn)
+    fetch.collect(peers, 1, turn)
+    (asked,) = turn.bulk
+    assert fetch.find_lost(peers) == [], "a fetch is in progress"
+    if disconnects:
+        peers.remove(asked)
+    else:
+        fetch.responses_lost(asked)
+    fetch.collect(peers, 2, turn)
+    assert sum(map(len, turn.bulk.values())) == 2
+
+
 @pytest.mark.parametrize("size", [1, PORTION_BYTES, 2 * PORTION_BYTES + 1])
 def test_a_node_has_the_bundle_that_a_recovery_sends_in_parts(size: int) -> None:
     engine, bundle = MemoryEngine(), (b"abc" * size)[:size]
