@@ -174,7 +174,7 @@ def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardI
     pasts: the restore sources of the usable shards.
 
     A split is ignored if its parent is unknown, because a recovery may have lost the parent too. The child then needs a base.
-    Raises ArchiveDamaged if the map and the logs disagree.
+    A split that a recovery lost may be repeated at the same hash. The later child then replaces the other, if it is usable.
     """
     assert metadata.shard_map is not None, "replay_decisions has found one"
     starts = {each.shard: each.start for each in metadata.shard_map.shards}
@@ -182,11 +182,12 @@ def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardI
     splits = catalog.splits
     for child in sorted({*splits, *pasts} - starts.keys()):
         if child in splits and splits[child].shard in starts:
-            owner = owners.setdefault(splits[child].split.at, child)
-            if owner != child:
-                what = f"shards {owner} and {child} start at the same hash: a recovery is only partly archived"
-                raise ArchiveDamaged(what, object=f"shard {child}")
-            starts[child] = splits[child].split.at
+            at = splits[child].split.at
+            if at in owners:
+                if owners[at] == max(owners[at], child, key=lambda each: (each in pasts, each)):
+                    continue
+                del starts[owners[at]]
+            starts[child], owners[at] = at, child
             continue
         base = pasts[child].base if child in pasts else None
         is_orphan = child not in catalog.divisions or (child in splits and base is not None and base.name.shard == child)

@@ -19,7 +19,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, ShardId
 from cluster.placement.surveys import ArchivedHistory
 from cluster.restore.catalog import Catalog
@@ -48,10 +47,7 @@ def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: boo
     """Return the newest source of each shard in hash order. Call this before any fallback has lowered the cuts."""
     pasts, missing = catalog.pasts()
     pasts |= based_before_gaps(catalog, missing) if before_gaps else {}
-    try:
-        starts = starts_of(catalog, system.metadata, pasts)
-    except ArchiveDamaged:  # the newest timelines contradict the map, which a fallback may resolve
-        return []
+    starts = starts_of(catalog, system.metadata, pasts)
     ranges, ends = ArchivedRanges(catalog, system.ranges), dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
     found = []
     for shard in sorted((starts.keys() & pasts.keys()) - {SYSTEM_SHARD}, key=starts.__getitem__):

@@ -140,9 +140,11 @@ class _Audit:
 
     def short_of(self, base: Base) -> Iterator[ShardId]:
         """Yield the sources that lack unlogged entries of a later base, unless their log continues beyond the target time."""
-        numbers, catalog = (0, *base.end.lineage.numbers), self._catalog
+        branches, catalog = _branches(base.end.lineage), self._catalog
         for source, past in self._sources_of(base):
-            later = [line.later_than(catalog.at_ms) for number, line in catalog.lines.of(source).items() if number in numbers]
+            # One recovery gives all its timelines the same number. Only the fork shows whether the base descends from this one.
+            lines = [line for line in catalog.lines.of(source).values() if _branches(line.lineage) <= branches]
+            later = [line.later_than(catalog.at_ms) for line in lines]
             continues = any(each is not None and each.first <= past.last + 1 for each in later)
             if not continues and self._lacks_after(base, source, past) is not None:
                 yield source

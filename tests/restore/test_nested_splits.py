@@ -10,7 +10,7 @@ from cluster.restore.catalog import Archive, read_catalog
 from cluster.shardmap.hashing import key_hash
 from tests.core.recoveries import recover
 from tests.core.replicas.test_quorum_recovery import lose as lose_nodes
-from tests.core.replicas.test_recovery_ranges import CHILD, KEYS, PARENT
+from tests.core.replicas.test_recovery_ranges import AT, CHILD, KEYS, PARENT
 from tests.restore.test_divided_histories import HIGH, LOW, Cluster, _one_release_and_no_old_nodes, child_on_lost_nodes  # noqa: F401
 from tests.restore.test_restore import forget_bases
 
@@ -121,3 +121,22 @@ def test_a_split_stays_if_only_its_copy_in_a_later_timeline_is_cut() -> None:
     assert len(catalog.divisions[CHILD]) == 2
     catalog.cuts = catalog.cuts_to_end(PARENT, catalog.lines[PARENT, 0].lineage, last)
     assert CHILD in catalog.pasts()[0]
+
+
+@pytest.mark.parametrize("behind", [SYSTEM_SHARD, PARENT])
+def test_a_lost_split_that_was_repeated_at_the_same_hash_is_restored(behind: ShardId) -> None:
+    cluster = Cluster()
+    cluster.isolate("n1")
+    cluster.split()
+    cluster.add(8, HIGH)
+    lose_nodes(cluster.world, "n2", "n3")
+    recover(cluster.world, "n2", "n3", dated=True)
+    cluster.store.run(2_000)
+    cluster.world.tell_system_at("n1", "split", {"shard": PARENT, "at": AT})
+    cluster.store.run(2_000)
+    cluster.add(9, HIGH, at="n1")
+    cluster.drop(lambda part: part.shard == behind and part.line)
+    for base, _, _ in cluster.store.bases(behind):
+        if base.line:
+            del cluster.store.objects[base.end]
+    assert cluster.restored(latest=True) == [[7], [7, 9]]

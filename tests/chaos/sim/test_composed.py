@@ -27,6 +27,21 @@ def test_a_seed_passes(offset):
     assert outcome.marks["targets_checked"]
 
 
+FOUND = {
+    7870066: "a lost split that was repeated at the same hash made the archive unrestorable",
+    7870072: "the log of a recovered parent counted as proof that its child had no commands before the target time",
+}
+"""The regression seeds, each with the bug that it found."""
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", FOUND)
+def test_a_regression_seed_passes(seed):
+    outcome = run(COMPOSED.draw(seed))
+    assert not outcome.failed, "\n".join(failure_lines(outcome, suite=COMPOSED))
+
+
 @pytest.mark.slow
 @pytest.mark.extended
 @pytest.mark.parametrize(
