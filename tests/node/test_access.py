@@ -142,3 +142,28 @@ async def test_roles_count_from_the_moment_they_are_decided_and_secrets_stay_whe
         assert text.encode() not in stored + shown
     assert secret not in stored
     assert secrets.gossip_key not in stored
+
+
+async def test_status_shows_lost_code_only_to_observers_and_operators(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Any owner may call GetStatus, but must not learn the names of other spaces."""
+    async with a_cluster(tmp_path, init="secure") as (node, _):
+        found = load_credentials(tmp_path / "n1")
+        assert found is not None
+        address, ca = f"127.0.0.1:{node.config.client_port}", found.secrets.authority.certificate_pem.decode()
+        local = TokenSigner(found.secrets.token_key, node.storage.cluster_id.hex()).create("n1@node", 600, int(time.time()))
+        async with connect(address, token=local, ca=ca) as operator:
+            await operator.admin("AddAuthority", name="staff")
+            files = [{"path": "counter.py", "content": example("counter").read_bytes()}]
+            code = (await operator.admin("DeploySpace", space="counter", files=files)).space.code_hash
+            monkeypatch.setattr(type(node.core), "find_lost_code", lambda core: [code])
+
+            async def shown_to(principal: str, role: str, **scope: str) -> list[tuple[bytes, list[str]]]:
+                await operator.admin("GrantRole", principal=principal, role=role, **scope)
+                token = (await operator.admin("CreateToken", principal=principal, duration_ms=600_000)).token
+                async with connect(address, token=token, ca=ca) as caller:
+                    return [(each.code_hash, list(each.spaces)) for each in (await caller.admin("GetStatus")).code_lost]
+
+            assert await shown_to("olga@staff", "ROLE_OPERATOR") == [(code, ["counter"])]
+            assert await shown_to("oscar@staff", "ROLE_OBSERVER") == [(code, ["counter"])]
+            assert await shown_to("owen@staff", "ROLE_OWNER", space="counter") == []
+            assert await shown_to("otto@staff", "ROLE_OWNER", space="chat") == []
