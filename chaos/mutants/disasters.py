@@ -38,6 +38,7 @@ from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import StoredShard
+from cluster.shard.proposals import expiry
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system import recoveries
 from cluster.storage.records import RecordStore
@@ -186,6 +187,11 @@ def archived_code_not_sent(patch: Patch) -> None:
 @mutant("`moot status` does not report code that no node has", _in("vanished-code"), checker="repairs")
 def lost_code_unreported(patch: Patch) -> None:
     patch.set(BundleFetch, "find_lost", lambda fetch, peers: [])
+
+
+@mutant("a document expires although it cannot get its space's newer code", _in("withdrawn-expiry"), checker="losses")
+def unlisted_code_expires(patch: Patch) -> None:
+    patch.set(expiry, "_cannot_upgrade", lambda live, space: False)
 
 
 @mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")

@@ -18,6 +18,7 @@ episodes.py            the registry of episodes, and the basic ones
 archive_episodes.py    episodes in which the archive keeps its ID but loses data
 base_episodes.py       episodes in which a base counts as complete, but a restore needs more
 copy_episodes.py       episodes in which only a replica of the parent shard has a child's range
+expiry_episodes.py     episodes in which documents with `delete_after` outlive a disaster
 file_episodes.py       episodes in which no running replica references a large file
 identity_episodes.py   episodes in which the archive does not belong to the running cluster
 isolation_episodes.py  episodes in which a command is isolated after the leader has run it

@@ -190,6 +190,7 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
         rules=replace(plan.rules, dead_after_ms=EPISODE_DEAD_AFTER_MS),
         uses_archive=episode.uses_archive,
         busy=plan.busy and not episode.quiet,
+        repair_ms=plan.repair_ms + episode.extra_ms,
     )
     limits = replace(
         resized(scenario.limits, episode.nodes), shards=episode.shards, replication_factor=episode.replication_factor

@@ -14,6 +14,7 @@ from chaos.sim.disasters import (
     archive_episodes,
     base_episodes,
     copy_episodes,
+    expiry_episodes,
     file_episodes,
     identity_episodes,
     isolation_episodes,
@@ -58,6 +59,7 @@ class Episode:
 
     uses_archive: whether the operator passes `--archive` to a recovery.
     quiet: whether the random workload must be disabled.
+    extra_ms: how much longer than usual the script may take.
     """
 
     script: Script
@@ -67,6 +69,7 @@ class Episode:
     uses_archive: bool
     quiet: bool
     replication_factor: int
+    extra_ms: float
 
 
 EPISODES: dict[str, Episode] = {}
@@ -81,10 +84,11 @@ def _episode(
     uses_archive: bool = True,
     quiet: bool = False,
     replication_factor: int = 3,
+    extra_ms: float = 0.0,
 ) -> Callable[[Script], Script]:
     def add(script: Script) -> Script:
         EPISODES[script.__name__.replace("_", "-")] = Episode(
-            script, nodes, shards, archive, uses_archive, quiet, replication_factor
+            script, nodes, shards, archive, uses_archive, quiet, replication_factor, extra_ms
         )
         return script
 
@@ -660,6 +664,7 @@ _episode(archive=FREQUENT_BASES, quiet=True)(base_episodes.rewind_during_base)
 _episode(shards=2, archive=FREQUENT_BASES, quiet=True)(base_episodes.parked_during_base)
 _episode(archive=FREQUENT_BASES, quiet=True)(base_episodes.purge_during_base)
 _episode(archive=OLD_CODE, quiet=True)(base_episodes.old_code_deleted)
+_episode(archive=PROMPT, quiet=True, extra_ms=45_000.0)(expiry_episodes.withdrawn_expiry)
 _episode(archive=COLD, quiet=True)(archive_episodes.packs_deleted)
 _episode(archive=COLD, quiet=True)(archive_episodes.packs_torn)
 _episode(archive=COLD, quiet=True)(archive_episodes.packs_of_another_history)

@@ -15,6 +15,7 @@ from cluster.empty import NO_ENTRIES
 from cluster.ids import Name
 from cluster.shard.apply import endings
 from cluster.shard.apply.upgrades import next_code
+from cluster.shard.model.deployments import Space
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.lifetime import Lifetime, first_due_ms
@@ -84,7 +85,7 @@ class Expiry:
             return endings.renewal(live, self._began_ms)
         # Newer code may keep the document for longer.
         space = self._metadata.find_space(live.id.space)
-        if space is None or (live.upgrade_failed >= space.deployments and live.code_hash != space.code_hash):
+        if space is None or _cannot_upgrade(live, space):
             return endings.renewal(live, time_ms)
         return endings.expiry(live) if next_code(space, live.id.key, live) is None else None
 
@@ -96,3 +97,10 @@ class Expiry:
 
     def _was_interrupted(self, lifetime: Lifetime) -> bool:
         return lifetime.used_ms < self._began_ms and lifetime.ends_ms < self._began_ms + SETTLING_MS
+
+
+def _cannot_upgrade(live: LiveDocument, space: Space) -> bool:
+    """Whether a document's upgrade has failed, or its space does not list its code, as after a recovery lost the deployment."""
+    if live.code_hash == space.code_hash:
+        return False
+    return live.upgrade_failed >= space.deployments or all(each.code_hash != live.code_hash for each in space.walked)

@@ -24,6 +24,7 @@ RARER = (
     "unwell_survivor_ignored",
     "only_voter_given_up",
     "lost_code_unreported",
+    "unlisted_code_expires",
     "base_cut_to_old_range",
     "empty_child_kept",
     "parent_narrowed_by_reserve",
