@@ -19,7 +19,7 @@ from cluster.cli.output import changing, if_json, in_terminal, out, progress, sa
 from cluster.cli.reach import Cluster, run
 from cluster.command_errors import CommandFailed, Refused, WrongUsage
 from cluster.errors import InvalidRequest, NothingSurvives
-from cluster.ids import NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview import lost_code
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
@@ -268,6 +268,8 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
     if unconfirmed := [each.shard for each in plan.shards if each.keeps_unconfirmed]:
         say(f"the last entries of {numbers(unconfirmed)} may be uncommitted: a later leader's entries there are lost too")
     say("documents in these shards and in others may then disagree about the last messages that they exchanged")
+    if plan.shards[0].shard == SYSTEM_SHARD:
+        say("recent deployments and space settings may be lost: repeat them, or an earlier retention period may delete data")
     if offer:
         say("the cluster has an archive: it may still have them, and --archive STORE brings them back", "yellow")
 
