@@ -114,7 +114,7 @@ def bases_not_audited(patch: Patch) -> None:
 
 @mutant("a plan ignores the gap before a later base", _in("time-before-unlogged-base"), checker="losses")
 def gap_at_target_unreported(patch: Patch) -> None:
-    patch.set(restore, "short_of_target", lambda *arguments: {})
+    patch.set(omissions._Audit, "short_of", lambda *arguments: ())
 
 
 @mutant("a target time hides entries that only a survivor shipped", _in("time-in-reshipped-log"), checker="losses")

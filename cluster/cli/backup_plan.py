@@ -83,7 +83,7 @@ def say_unarchived(count: int) -> None:
 def say_cut(row: dict[str, Any], prefix: str = "") -> None:
     """Print `cut_fields`."""
     for each in row["before_gaps"]:
-        lost = f"its commands after {moment(each['until_ms'], seconds=True)} UTC" if each["until_ms"] else "all its commands"
+        lost = f"its commands after {moment(each['until_ms'], seconds=True)} UTC" if each["until_ms"] else "commands of any age"
         say(f"{prefix}shard {each['shard']} ends before a gap, and loses {lost}", "yellow")
     for each in row["hidden"]:
         say(f"{prefix}shard {each['shard']} loses any later commands in {each['object']}", "yellow")

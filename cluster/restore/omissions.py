@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.raft.lineage import Lineage
@@ -37,35 +37,30 @@ def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: Cluste
     return rows
 
 
-def short_of_target(archive: Archive, catalog: Catalog, latest: Layout, metadata: ClusterMetadata) -> set[ShardId]:
-    """Return the shards whose target time falls between the archived log and a later base.
+def early_ends(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> dict[ShardId, int]:
+    """Return the shards that end before a gap, each with the time up to which it is complete. Raises ArchiveDamaged.
 
-    The base does not show which of its unlogged commands precede the target time. Raises ArchiveDamaged.
+    A shard ends early if the plan has cut it, if it is restored from an ancestor's state before its split, or if the target
+    time falls between its archived log and a later base, which does not show when its commands ran. If the consistent cut
+    undoes such a shard, the shard that takes over its range is included too.
     """
+    latest, layout, ends = ending.latest, ending.layout, dict(catalog.before_gaps)  # so far, the times are upper bounds
+
+    def lower(shard: ShardId, end_ms: int) -> None:
+        ends[shard] = min(end_ms, ends.get(shard, end_ms))
+
+    inheritors = {shard for shard, source in latest.sources.items() if source.shard != shard}
+    for shard in sorted(inheritors | (ends.keys() & latest.pasts.keys())):
+        lower(shard, newest_restored_ms(archive, latest.pasts[shard]))
     audit = _Audit(archive, catalog, latest, metadata)
-    later = [base for line in catalog.lines.values() for base in line.bases if base.end.now_ms > catalog.at_ms]
-    return {shard for base in later for shard in audit.short_of(base)}
-
-
-def early_ends(archive: Archive, catalog: Catalog, ending: Ending, short: Iterable[ShardId]) -> dict[ShardId, int]:
-    """Return the shards that end before a gap, each with the time of its last command. Raises ArchiveDamaged.
-
-    These are the shards that the plan has cut, those in `short`, and those that are restored from an ancestor's state before
-    their split. If the consistent cut undoes such a shard, the shard that takes over its range is included too.
-    """
-    latest, layout = ending.latest, ending.layout
-    early = {*short, *catalog.before_gaps} & latest.pasts.keys()
-    early |= {shard for shard, source in latest.sources.items() if source.shard != shard}
-    pasts = {shard: latest.pasts[shard] for shard in sorted(early)}
+    for base in [base for line in catalog.lines.values() for base in line.bases if base.end.now_ms > catalog.at_ms]:
+        for shard, end_ms in audit.short_of(base):
+            lower(shard, end_ms)
     shards = layout.shards
     for each in latest.shards:
-        if each.shard in early:
+        if each.shard in ends:
             owner = shards[bisect_right(shards, each.start, key=lambda shard: shard.start) - 1].shard
-            pasts[owner] = layout.pasts[owner]
-    ends = dict(catalog.before_gaps)  # upper bounds
-    for shard, past in pasts.items():
-        end_ms = newest_restored_ms(archive, past)
-        ends[shard] = min(end_ms, ends.get(shard, end_ms))
+            lower(owner, min(ends[each.shard], newest_restored_ms(archive, layout.pasts[owner])))
     return ends
 
 
@@ -138,16 +133,24 @@ class _Audit:
                 since_ms = newest_restored_ms(self._archive, past) if shared == past.last else 0
                 yield LeftOut(base.name.shard, base.end.through - shared, 0, since_ms, more_in_base=True)
 
-    def short_of(self, base: Base) -> Iterator[ShardId]:
-        """Yield the sources that lack unlogged entries of a later base, unless their log continues beyond the target time."""
+    def short_of(self, base: Base) -> Iterator[tuple[ShardId, int]]:
+        """Yield the sources that lack unlogged entries of a later base, unless their log continues beyond the target time.
+
+        Each comes with the time of the last command that it shares with the base.
+        """
         branches, catalog = _branches(base.end.lineage), self._catalog
         for source, past in self._sources_of(base):
             # One recovery gives all its timelines the same number. Only the fork shows whether the base descends from this one.
             lines = [line for line in catalog.lines.of(source).values() if _branches(line.lineage) <= branches]
             later = [line.later_than(catalog.at_ms) for line in lines]
             continues = any(each is not None and each.first <= past.last + 1 for each in later)
-            if not continues and self._lacks_after(base, source, past) is not None:
-                yield source
+            if not continues and (shared := self._lacks_after(base, source, past)) is not None:
+                yield source, self._time_at(past, shared)
+
+    def _time_at(self, past: RestoreSource, index: int) -> int:
+        """Return the time of a source's last command up to an index, or 0 if the source starts later."""
+        entries = [each._replace(last=min(each.last, LogIndex(index))) for each in past.entries if each.first <= index]
+        return newest_restored_ms(self._archive, past._replace(entries=entries)) if past.point <= index else 0
 
     def _lacks_after(self, base: Base, source: ShardId, past: RestoreSource) -> int | None:
         """Return the last index that a source shares with a base, or None if it lacks no unlogged entry of that base."""

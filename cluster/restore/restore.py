@@ -41,7 +41,7 @@ from cluster.restore.gaps import end_before_lone_bases, end_ranges_before_gaps, 
 from cluster.restore.layout import arrange, superseded_shards
 from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_metadata
 from cluster.restore.newest import newest_sources, update_gaps, with_newest
-from cluster.restore.omissions import audited, early_ends, short_of_target
+from cluster.restore.omissions import audited, early_ends
 from cluster.restore.orphans import recorded_forks
 from cluster.restore.restore_source import LogSegment, RestoreSource, entries_after, older_pasts, past_of
 from cluster.restore.stubs import Stub
@@ -237,9 +237,8 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     newest_ms = catalog.newest_ms
     left_out = audited(archive, catalog, ending._replace(latest=fullest), system.metadata)
     hidden = hidden_from_restore(catalog, pasts)
-    short = short_of_target(archive, catalog, ending.latest, system.metadata)
     # `audited` and `hidden_from_restore` skip the shards in `before_gaps`, and must not skip these.
-    catalog.before_gaps = early_ends(archive, catalog, ending, short)
+    catalog.before_gaps = early_ends(archive, catalog, ending, system.metadata)
     if left_out or catalog.before_gaps:
         newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
     return Plan(catalog, system, metadata, shard_map, pasts, erased, files, newest_ms, left_out, ending.unverified, hidden)

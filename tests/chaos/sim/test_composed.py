@@ -30,6 +30,7 @@ def test_a_seed_passes(offset):
 FOUND = {
     7870066: "a lost split that was repeated at the same hash made the archive unrestorable",
     7870072: "the log of a recovered parent counted as proof that its child had no commands before the target time",
+    7870148: "a plan dated a stale range by the commands that its recovered parent had run since",
 }
 """The regression seeds, each with the bug that it found."""
 

@@ -10,7 +10,7 @@ from chaos.mutants import restores
 from chaos.sim.batch import SCRIPTED
 from chaos.sim.report import verdict
 from chaos.sim.run import run
-from cluster.restore import restore
+from cluster.restore import omissions, restore
 from tests.seeds import share
 
 CASES = [
@@ -35,6 +35,6 @@ def test_only_a_silent_omission_is_a_violation(episode, name, is_reported, monke
         if is_reported:
             check(*finished)
             monkeypatch.setattr(restore, "audited", lambda archive, catalog, ending, metadata: ending.left_out)
-            monkeypatch.setattr(restore, "short_of_target", lambda *arguments: {})
+            monkeypatch.setattr(omissions._Audit, "short_of", lambda *arguments: ())
         with pytest.raises(Violation, match="silently omits"):
             check(*finished)
