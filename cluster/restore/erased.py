@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cluster.archive.erased import ErasedName, decode_erased, hash_of, parse_erased_name
 from cluster.archive.names import ERASED
-from cluster.ids import DocumentId, LogIndex
+from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
 from cluster.restore.layout import Layout
@@ -94,8 +94,8 @@ def erased_later(archive: Archive, lines: LogLineages, layout: Layout) -> Erased
     Raises ArchiveDamaged if a marker is unreadable and its entry is not in the log, because the document is then unknown.
     """
     restored = [(each, layout.pasts[each.shard]) for each in layout.shards]
-    pasts = {shard.shard: past for shard, past in restored}
-    oldest = min([past.lineage.line for past in pasts.values()], default=0)
+    pasts = _pasts_by_source(layout)
+    oldest = min([past.lineage.line for _, past in restored], default=0)
     inherited = inherited_erasures(lines, restored)
     later = lost_erasures(
         archive, lines, lambda note: note.line < oldest or note in inherited or _is_restored(note, pasts.get(note.shard))
@@ -109,6 +109,11 @@ def erased_later(archive: Archive, lines: LogLineages, layout: Layout) -> Erased
     return Erased(archive.cluster, newest, owners, len(newest.keys() - whole), local)
 
 
+def _pasts_by_source(layout: Layout) -> dict[ShardId, RestoreSource]:
+    """Return, by archived shard, the source of the first range that it supplies. That range may get another ID."""
+    return {layout.sources[each.shard].shard: layout.pasts[each.shard] for each in reversed(layout.shards)}
+
+
 def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, child: Shard) -> set[bytes]:
     """Return the documents that a child's possible ancestors erased after the state from which the child is restored.
 
@@ -116,6 +121,7 @@ def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, c
     """
     source, past = layout.sources[child.shard], layout.pasts[child.shard]
     ancestors = {each.shard for each in layout.shards if source.start <= each.start < child.start}
+    ancestors |= {layout.sources[each].shard for each in ancestors}
     end = past.lineage.line, past.last
     lost = lost_erasures(archive, lines, lambda note: note.shard not in ancestors or (note.line, note.entry) <= end)
     return set(lost.values())
