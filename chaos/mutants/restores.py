@@ -167,6 +167,11 @@ def inherited_erasure_overlooked(patch: Patch) -> None:
     patch.set(erased, "inherited_erasures", lambda *arguments: {})
 
 
+@mutant("a restore looks for erasures under a range's new shard ID", _in("younger-child-at-same-hash"), checker="losses")
+def erasure_of_renamed_shard_overlooked(patch: Patch) -> None:
+    patch.set(erased, "_pasts_by_source", lambda layout: {each.shard: layout.pasts[each.shard] for each in layout.shards})
+
+
 @mutant("a restore insists on the newest base although it is damaged", _in("damaged-newest-bases"), checker="archives")
 def damaged_base_kept(patch: Patch) -> None:
     patch.set(restore, "fall_back", lambda *arguments: False)

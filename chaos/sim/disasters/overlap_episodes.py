@@ -316,3 +316,43 @@ async def time_in_abandoned_line(stage: Stage) -> None:
     if not after.lineage.includes(before.lineage.line, before.last):
         raise Violation("losses", "a restore to a time before a recovery omits the commands that the recovery abandoned")
     stage.resume_uploads(N4)
+
+
+async def younger_child_at_same_hash(stage: Stage) -> None:
+    """A recovery abandons a split, which is then repeated. The new child erases a history, and the parent needs a fallback."""
+    world = stage.world
+    archive = world.stores.archive_of(world.machines.cluster)
+    await elect_and_archive(stage, system=N3)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.stall_uploads(N1, N3)
+    for name in (N1, N4, N5):
+        stage.partition(name)
+    await stage.split(PARENT, LAST_HASH)
+    await until(lambda: bool(read_catalog(archive).divisions))
+    stage.stall_uploads(*world.names)
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.add_voter(PARENT, N5)
+    child = await stage.split(PARENT, LAST_HASH)
+    unarchived = await stage.split(PARENT, MIDDLE)
+    for shard, name in ((SYSTEM_SHARD, N4), (PARENT, N1), (unarchived, N1), (child, N5)):
+        await stage.elect(shard, name)
+    stage.resume_uploads(N5)
+    await base_of(stage, child)
+    await stage.erase_history(LAST_KEY)
+    await stage.ship()
+    stage.stall_uploads(N1, prefix=LOGS)
+    await until(lambda: any(each.end.end == MIDDLE for each in _bases(stage, PARENT)))
+    early = [each for each in _bases(stage, PARENT) if each.name.line and each.end.end > MIDDLE]
+    ends = tuple([each.name.end for each in (*early, *_bases(stage, unarchived)) if each.name.line])
+    objects = world.stores.bucket.objects
+    delayed = {path: objects.pop(path) for path in list(objects) if path.endswith(ends)}
+    if plan_restore(archive, latest=True).omits(DocumentId(SPACE, LAST_KEY)):
+        raise Violation("losses", f"a restore omits {LAST_KEY}, although the log of shard {child} includes its erasure")
+    objects.update(delayed)
+    stage.resume_uploads(*world.names)
+
+
+def _bases(stage: Stage, shard: ShardId) -> list[Base]:
+    catalog = read_catalog(stage.world.stores.archive_of(stage.world.machines.cluster))
+    return [base for line in catalog.lines.of(shard).values() for base in line.bases]
