@@ -11,6 +11,9 @@ from cluster.overview.words import counted, moment
 if TYPE_CHECKING:
     from cluster.restore.restore import Plan
 
+SETTINGS_LOST = "recent deployments and space settings may be lost: repeat them, or an earlier retention period may delete data"
+"""The warning for a recovery or restore that loses the end of the system shard's log."""
+
 _LEFT_OUT = {
     True: "a consistent restore leaves out what `restore --latest` would include",
     False: "no restore includes these commands, because a split or recovery of their shard is only partly archived",
@@ -98,6 +101,9 @@ def say_cut(row: dict[str, Any], prefix: str = "") -> None:
             since = f" since {moment(each['since_ms'], seconds=True)} UTC" if each["since_ms"] else ""
             more = ", plus any commands that only its base has" if each["more_in_base"] else ""
             say(f"  shard {each['shard']}: {entries}{commands}{since}{more}")
+    omitted = [each for each in row["left_out"] if each["commands"] or each["more_in_base"]]
+    if any(each["shard"] == SYSTEM_SHARD for each in (*row["before_gaps"], *row["hidden"], *omitted)):
+        say(f"{prefix}{SETTINGS_LOST}", "yellow")
     if row["erased"]:
         say(f"{prefix}left out because of a later erasure: {counted(row['erased'], 'document')}")
     if row["erased_histories"]:

@@ -14,7 +14,7 @@ import typer
 
 from cluster.archive.erased import ErasedName
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
-from cluster.cli.backup_plan import say_unarchived
+from cluster.cli.backup_plan import SETTINGS_LOST, say_unarchived
 from cluster.cli.output import changing, if_json, in_terminal, out, progress, say, styled, table, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.command_errors import CommandFailed, Refused, WrongUsage
@@ -269,7 +269,7 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
         say(f"the last entries of {numbers(unconfirmed)} may be uncommitted: a later leader's entries there are lost too")
     say("documents in these shards and in others may then disagree about the last messages that they exchanged")
     if plan.shards[0].shard == SYSTEM_SHARD:
-        say("recent deployments and space settings may be lost: repeat them, or an earlier retention period may delete data")
+        say(SETTINGS_LOST)
     if offer:
         say("the cluster has an archive: it may still have them, and --archive STORE brings them back", "yellow")
 

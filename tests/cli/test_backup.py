@@ -14,6 +14,7 @@ from typer.testing import CliRunner, Result
 
 from cluster.archive.logs import decode_log
 from cluster.cli.app import app
+from cluster.cli.backup_plan import cut_fields, say_cut
 from cluster.errors import InvalidRequest, StorageFull, Unavailable
 from cluster.ids import ShardId
 from cluster.node.membership.cluster_file import load_cluster_file
@@ -130,6 +131,24 @@ def test_a_restore_ends_before_a_gap_only_if_it_is_told_to(tmp_path: Path) -> No
     assert (refused.exit_code, "--before-gaps" in refused.output) == (6, True)
     done = moot("restore", folder, tmp_path / "n1", "--before-gaps")
     assert (done.exit_code, f"shard {shard} ends before a gap, and loses its commands after" in done.output) == (0, True)
+
+
+@pytest.mark.parametrize("shard", [0, 1])
+@pytest.mark.parametrize(
+    ("cause", "details"),
+    [
+        ("before_gaps", {"until_ms": 1}),
+        ("hidden", {"object": "log"}),
+        ("left_out", {"in_latest": True, "entries": 1, "commands": 1, "since_ms": 0, "more_in_base": False}),
+    ],
+)
+def test_only_an_early_end_of_shard_0_warns_of_an_earlier_retention(
+    monkeypatch: pytest.MonkeyPatch, shard: int, cause: str, details: dict[str, Any]
+) -> None:
+    lines: list[str] = []
+    monkeypatch.setattr("cluster.cli.backup_plan.say", lambda text, style="": lines.append(text))
+    say_cut(cut_fields(None) | {cause: [{"shard": shard, **details}]})
+    assert sum("retention" in line for line in lines) == (shard == 0)
 
 
 def test_a_restore_gives_up_a_damaged_end_of_the_log_only_if_it_is_told_to(archive: Path, tmp_path: Path) -> None:

@@ -54,6 +54,18 @@ async def test_only_a_repeated_recovery_asks_in_a_terminal(
     assert "keeps entries to" in done.out
 
 
+@pytest.mark.parametrize("shard", [0, 1])
+async def test_only_a_plan_for_shard_0_warns_of_an_earlier_retention(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shard: int
+) -> None:
+    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: plan)
+    replicas = [{"shard_id": each, "voters": ["n1", "n2"], "last_index": 3} for each in (2, shard)]
+    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
+    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "replicas": replicas}]
+    done = await asyncio.to_thread(called, *RECOVER[:-1], "--address", node.address, cwd=tmp_path)
+    assert (done.code, "retention" in done.out) == (Exit.DONE, shard == 0), done.err
+
+
 @pytest.mark.parametrize(("agreed", "flags", "refused"), [(4, (), True), (4, ("--accept-less",), False), (3, (), False)])
 async def test_without_a_terminal_a_repeated_recovery_keeps_no_less_than_was_agreed(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, agreed: int, flags: tuple[str, ...], refused: bool
