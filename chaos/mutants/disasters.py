@@ -35,6 +35,7 @@ from cluster.shard.apply import heals, incarnations
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model import unlisted_code
 from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import StoredShard
@@ -192,6 +193,11 @@ def lost_code_unreported(patch: Patch) -> None:
 @mutant("a document expires although it cannot get its space's newer code", _in("withdrawn-expiry"), checker="losses")
 def unlisted_code_expires(patch: Patch) -> None:
     patch.set(expiry, "_cannot_upgrade", lambda live, space: False)
+
+
+@mutant("an upgrade from a lost deployment drops fields", _in("withdrawn-expiry"), checker="losses")
+def unlisted_code_loses_fields(patch: Patch) -> None:
+    patch.set(unlisted_code, "fields_dropped", lambda before, after: ())
 
 
 @mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")

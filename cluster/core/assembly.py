@@ -140,7 +140,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     barred = node_metadata.barred(around.engine)
 
     def is_recovering() -> bool:
-        return any(each.belongs and each.node in barred for each in metadata.current.nodes)
+        return metadata.current.awaits_recovery(barred)
 
     system_program = SystemProgram(around.loader, bundles, is_recovering)
     programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named())

@@ -45,6 +45,7 @@ from cluster.core.containment import Containment
 from cluster.core.context import CoreContext
 from cluster.core.deploy.bundles import BundleFetch
 from cluster.core.deploy.compilations import CompilationExchange
+from cluster.core.deploy.forgotten_code import ForgottenCode
 from cluster.core.deploy.metadata import MetadataSync
 from cluster.core.divergence.detector import DivergenceDetector
 from cluster.core.files.task import FilesTask
@@ -324,6 +325,7 @@ class NodeCore:
             TallyCoalescer(context, self.streams),
             self.purger,
             Balances(context, usage, self.streams),
+            ForgottenCode(context, self.streams, self._compilations),
             aggregates,
             self.live_queries,
         )
@@ -588,7 +590,12 @@ class NodeCore:
             self._apply_waiting(now_ms)
         if self.programs.missing:
             self._bundles.ask(self.programs.missing, sorted(self.connected), now_ms, self._turn)
-        if self.usage.wanting or self.programs.compilations.wanted or self.divergences.compares:
+        if (
+            self.usage.wanting
+            or self.programs.compilations.wanted
+            or self.metadata.unlisted.doubted
+            or self.divergences.compares
+        ):
             self._schedule.parts_called = True
         return self._emit(now_ms)
 

@@ -675,7 +675,7 @@ class RequestTracker:
 
     def _new_leader_tasks(self) -> LeaderTasks:
         cache = self._batcher.cache
-        alarms = Alarms(cache, self._shared.metadata, self._shared.usage, self._fanout)
+        alarms = Alarms(cache, self._shared.metadata, self._batcher.programs, self._shared.usage, self._fanout)
         return LeaderTasks(cache, self._replica.raft.term, alarms)
 
     def _note(self, live: LiveDocument, leader_tasks: LeaderTasks, turn: ReadyBuilder) -> None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.traffic import CLIENT
-from cluster.documents.deploy.bundle import from_source
+from cluster.documents.deploy.bundle import code_hash, from_source
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.session.operations import Kind, Operation
 
@@ -19,26 +19,31 @@ N1, N2, N3 = map(NodeId, ("n1", "n2", "n3"))
 FIRST = ShardId(1)
 SPACE = "rooms"
 PERIOD_S = 30
+READS_MAX = 10
 SOURCE = """
 from datetime import timedelta
 from cluster import Document, anyone
 
 class Room(Document, version={version}{options}):
     gate = anyone
+    {fields}
 """
 
 
-def _room(version: int, *, expires: bool) -> bytes:
+def _room(version: int, *, expires: bool, fields: str = "topic: int = 1") -> bytes:
     options = f", delete_after=timedelta(seconds={PERIOD_S})" if expires else ""
-    return from_source(SOURCE.format(version=version, options=options), name="room").encode()
+    return from_source(SOURCE.format(version=version, options=options, fields=fields), name="room").encode()
 
 
 async def withdrawn_expiry(stage: Stage) -> None:
-    """A recovery keeps a document but loses the deployment of its code. The next deployment removes `delete_after`."""
+    """A recovery keeps a document but loses the deployment of its code. The next deployment removes `delete_after`.
+
+    That deployment also lacks a field, so the document must wait for the one after it.
+    """
     traffic, survivor = stage.traffic, stage.world.nodes[N1]
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N3)
-    await traffic.deploy_space(SPACE, _room(1, expires=True))
+    await traffic.deploy_space(SPACE, _room(2, expires=False))
     await stage.complete_archive()
     stage.partition(N1)
     stage.stall_uploads(N2)
@@ -49,9 +54,25 @@ async def withdrawn_expiry(stage: Stage) -> None:
     await stage.ship()
     stage.destroy(N2, N3)
     await stage.recover()
-    await traffic.deploy_space(SPACE, _room(3, expires=False))
-    await traffic.insist(Operation(0, Kind.READ, SPACE, key, CLIENT, "", b""))
-    await asyncio.sleep(PERIOD_S + 2)
-    live = survivor.core.replicas[FIRST].cache.find_shelved(SPACE, key)
-    if live is None or not live.alive:
+
+    async def code_after(wait_s: float) -> bytes | None:
+        """Read the document and wait. Return its code, or None if it has expired."""
+        await traffic.insist(Operation(0, Kind.READ, SPACE, key, CLIENT, "", b""))
+        await asyncio.sleep(wait_s)
+        live = survivor.core.replicas[FIRST].cache.find_shelved(SPACE, key)
+        return live.code_hash if live is not None and live.alive else None
+
+    lost = code_hash(_room(2, expires=True))
+    if await code_after(1) != lost:
+        raise Violation("losses", "a document returned to code that is older than its lost deployment")
+    await traffic.deploy_space(SPACE, _room(3, expires=False, fields=""))
+    if (code := await code_after(PERIOD_S + 2)) is None:
         raise Violation("losses", "a document expired after a deployment had removed its `delete_after`")
+    if code != lost:
+        raise Violation("losses", "a document lost a field to a deployment that was not checked against its code")
+    suitable = _room(4, expires=False)
+    await traffic.deploy_space(SPACE, suitable)
+    for _ in range(READS_MAX):
+        if await code_after(1) == code_hash(suitable):
+            return
+    raise Violation("losses", "a document is never upgraded after its deployment was lost")

@@ -76,7 +76,7 @@ class CompilationExchange:
             self._known, self._deployments = codes, deployments
             self._unanalysed &= codes
             self._askers = {code: nodes for code, nodes in self._askers.items() if code in codes}
-        self._touch_watched()
+        self.touch_watched()
 
     def _compile(self, code_hash: bytes) -> bool:
         """Compile code if necessary and notify the peers. Returns whether this node can run it."""
@@ -116,7 +116,7 @@ class CompilationExchange:
         """Compile newly deployed code, and schedule a retry if that fails."""
         if not self._compile(code_hash) and code_hash not in self._unanalysed:
             self._compilations.want(code_hash)
-        self._touch_watched()
+        self.touch_watched()
 
     def analysed(self, code_hash: bytes) -> None:
         """Compile code whose analysis has completed. This happens immediately, because the loader caches few analyses."""
@@ -146,7 +146,7 @@ class CompilationExchange:
             revision = self._compilations.revision
             own = self._compile(code_hash)
             if self._compilations.revision != revision:
-                self._touch_watched()
+                self.touch_watched()
             peers = self._pacer.neighbors() if self._pacer.enabled else self._peers
             unheard = [peer for peer in peers if not self._compilations.has(peer, code_hash)]
             if own and not unheard:
@@ -178,13 +178,13 @@ class CompilationExchange:
         if item.code_hash in self._metadata.codes and self._compilations.heard(node, item.code_hash, item.engine):
             if item.code_hash in self._compilations.own:
                 self._turn.send_now(node, self._report(item.code_hash))
-            self._touch_watched()
+            self.touch_watched()
 
     def disconnected(self, node: NodeId) -> None:
         """Discard what a peer has compiled, because it may have restarted."""
         self._compilations.forget_node(node)
 
-    def _touch_watched(self) -> None:
+    def touch_watched(self) -> None:
         """Trigger the upgrade of watched documents. Other documents are upgraded on their next use."""
         for shard in self._schedule.watched:
             replica = self._replicas[shard]

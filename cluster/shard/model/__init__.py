@@ -11,6 +11,7 @@ parked           a document that lags behind because a command was interrupted
 deduplication    exactly-once execution of messages between documents
 digest           a running sum over applied entries, for comparing replicas
 deployments      a space's deployments, and which code a document upgrades to
+unlisted_code    upgrades from code that a space does not list
 compilations     which nodes have compiled which code
 files            a node's state for large files
 uploads          uploads in progress

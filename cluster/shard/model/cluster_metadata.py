@@ -6,11 +6,14 @@ The system shard replicates these structs, and nodes store and exchange them, so
 
 from __future__ import annotations
 
+from collections.abc import Set
+
 import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
 from cluster.access import NO_ACCESS, Access, Authority, Login
+from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.entries import SEMANTICS, SEMANTICS_MIN
 from cluster.shard.model.settings import SpaceSettings
@@ -117,6 +120,15 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
         if announced is not None and announced.client_address:
             return announced.client_address
         return registered.gateway_address if registered is not None else ""
+
+    @property
+    def recovered_ms(self) -> int:
+        """When the system shard was last recovered or restored, or 0."""
+        return max((each.at_ms for each in self.recoveries if any(row.shard == SYSTEM_SHARD for row in each.shards)), default=0)
+
+    def awaits_recovery(self, barred: Set[NodeId]) -> bool:
+        """Whether a recovery has fenced members, but is not recorded yet."""
+        return any(each.belongs and each.node in barred for each in self.nodes)
 
     def encode(self) -> bytes:
         """Encode the metadata to the same bytes on every release.

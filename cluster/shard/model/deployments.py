@@ -14,7 +14,7 @@ from hashlib import blake2b
 from msgspec import Struct
 
 DEPLOYMENTS_KEPT_MAX = 128
-"""The number of deployments retained per space. A document with older code keeps that code."""
+"""The number of deployments retained per space. For documents with older code, see `cluster.shard.model.unlisted_code`."""
 PLAN_KEYS_MAX = 256
 
 
@@ -117,8 +117,7 @@ class Space(Struct, frozen=True, array_like=True):
     def next_code(self, key: str, code_hash: bytes, *, directly: bool = False) -> bytes | None:
         """Return the code that a document with `code_hash` upgrades to next.
 
-        Return None if the document is up to date, or if its code is not in the timeline, which means that another node knows of
-        a newer deployment.
+        Return None if the document is up to date, or if its code is not in the timeline (see `entry_points`).
 
         directly: skip to the latest deployment, because an intermediate one has failed.
         """
@@ -133,6 +132,25 @@ class Space(Struct, frozen=True, array_like=True):
             if place > here and not deployment.withdrawn and (deployment.returns or not back):
                 return deployment.code_hash if deployment.code_hash != code_hash else None
         return None
+
+    def lists(self, code_hash: bytes) -> bool:
+        """Whether the timeline has a deployment of this code."""
+        return any(deployment.code_hash == code_hash for deployment in reversed(self.walked))
+
+    def entry_points(self, key: str, version: int, recovered_ms: int) -> list[bytes]:
+        """Return the code that a document with unlisted code of `version` may upgrade to, in order of preference.
+
+        The candidates are the last deployment of that version, the first of a higher one, and the latest. The same version
+        qualifies only if the timeline is full and began after `recovered_ms`, because a lost deployment may be newer otherwise.
+        """
+        walked = self.walked
+        standing = [each for each in walked[: self._newest(key) + 1] if not each.withdrawn]
+        lowest = version if len(walked) >= DEPLOYMENTS_KEPT_MAX and walked[0].deployed_ms > recovered_ms else version + 1
+        if standing[-1].version < lowest or not standing[-1].plan.includes(self.name, key):
+            return []
+        same = [each for each in standing if lowest <= each.version <= version]
+        higher = [each for each in standing if each.version > version]
+        return [each.code_hash for each in (*same[-1:], *higher[:1], standing[-1])]
 
     def deployed(self, deployment: Deployment) -> Space:
         """Return the space with one more deployment. If the latest deployment has the same code, only its plan is replaced."""

@@ -16,6 +16,7 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
 from cluster.shard.model.compilations import Compilations
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.settings import KnownSettings
+from cluster.shard.model.unlisted_code import UnlistedCode
 from cluster.shard.model.usage import Usage
 from cluster.shardmap.map import SYSTEM_SPACE
 
@@ -39,6 +40,7 @@ class MetadataCache:
         self._compilations = compilations
         self.current = ClusterMetadata()
         self.settings = KnownSettings(history_ms)
+        self.unlisted = UnlistedCode()
         self.newly_isolated: list[Isolated] = []
         """The commands that the last update isolated."""
         self.deleted: frozenset[str] = frozenset()
@@ -74,11 +76,13 @@ class MetadataCache:
         if metadata.hosts != self.current.hosts:
             self.hosts = dict(metadata.hosts)
         self.current = metadata
+        self.unlisted.recovered_ms = metadata.recovered_ms
         self._usage.decided(metadata.balances)
         self.settings.decided(metadata.settings)
         if metadata.spaces != tuple(self._spaces.values()):
             self._spaces = {space.name: space for space in metadata.spaces}
             self._compilations.keep(self.codes)
+            self.unlisted.timelines_changed()
         self._isolated = {}
         for item in metadata.isolated:
             self._isolated.setdefault((item.shard, item.index), {})[item.offset] = item

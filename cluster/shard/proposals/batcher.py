@@ -719,6 +719,7 @@ class Batcher:
                 return live.code_hash
             if live.instance is not None and live.instance.links is not None:
                 self.cache.touch((operation.space, operation.key))  # it may have been loaded for a command that changes nothing
+            self.upgrades.check_decided(live)
             return self.upgrades.code_of(live)
         name = (operation.space, operation.key)
         never = live is None or not live.epoch

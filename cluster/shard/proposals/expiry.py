@@ -20,6 +20,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.lifetime import Lifetime, first_due_ms
 from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.reads.fanout import Fanout
 
 SETTLING_MS: Final = 3_600_000
@@ -35,11 +36,12 @@ OVERDUE_MS: Final = 60_000
 class Expiry:
     """One leader's knowledge about the use of expiring documents that is not in the log yet."""
 
-    __slots__ = ("_began_ms", "_fanout", "_metadata", "_viewed")
+    __slots__ = ("_began_ms", "_fanout", "_metadata", "_programs", "_viewed")
 
-    def __init__(self, fanout: Fanout, metadata: MetadataCache) -> None:
+    def __init__(self, fanout: Fanout, metadata: MetadataCache, programs: ProgramCache) -> None:
         self._fanout = fanout
         self._metadata = metadata
+        self._programs = programs
         self._began_ms = 0
         """The shard's time since which this leader has seen all viewers."""
         self._viewed: dict[Name, int] = NO_ENTRIES
@@ -85,9 +87,11 @@ class Expiry:
             return endings.renewal(live, self._began_ms)
         # Newer code may keep the document for longer.
         space = self._metadata.find_space(live.id.space)
+        if space is not None and next_code(space, live.id.key, live, self._metadata.unlisted, self._programs) is not None:
+            return None
         if space is None or _cannot_upgrade(live, space):
             return endings.renewal(live, time_ms)
-        return endings.expiry(live) if next_code(space, live.id.key, live) is None else None
+        return endings.expiry(live)
 
     def _is_stale(self, name: Name, lifetime: Lifetime) -> bool:
         """Whether this leader has seen viewers arrive or leave that the lifetime does not reflect."""
@@ -100,7 +104,7 @@ class Expiry:
 
 
 def _cannot_upgrade(live: LiveDocument, space: Space) -> bool:
-    """Whether a document's upgrade has failed, or its space does not list its code, as after a recovery lost the deployment."""
+    """Whether a document without a next code is outdated: its upgrade has failed, or no deployment suits its unlisted code."""
     if live.code_hash == space.code_hash:
         return False
-    return live.upgrade_failed >= space.deployments or all(each.code_hash != live.code_hash for each in space.walked)
+    return live.upgrade_failed >= space.deployments or not space.lists(live.code_hash)

@@ -480,7 +480,11 @@ class Totals:
                 for index, row in moved if len(count.standing) else ():
                     self.due += count.standing.take_met(f"{name}.{index}" if index else name, row)
         count.outdated.pop(key, None)
-        if stands is not None and stands.alive and next_code(space, key, stands) is not None:
+        if (
+            stands is not None
+            and stands.alive
+            and next_code(space, key, stands, self._metadata.unlisted, self._programs) is not None
+        ):
             if len(count.outdated) < OUTDATED_MAX:
                 count.outdated[key] = None
             else:
@@ -500,7 +504,7 @@ class Totals:
                 self._doubt(count, code_hash)
         own, newest = count.declared[code_hash], count.declared[space.code_hash]
         withheld = tuple([name for name, each in newest.items() if name not in own or each.tells_more(own[name], shown)])
-        if withheld and all(each.code_hash != code_hash for each in reversed(space.walked)):
+        if withheld and not space.lists(code_hash):
             self._doubt(count, code_hash)  # learning of the deployment triggers a rescan
         return withheld
 

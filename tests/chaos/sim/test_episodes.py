@@ -25,6 +25,7 @@ RARER = (
     "only_voter_given_up",
     "lost_code_unreported",
     "unlisted_code_expires",
+    "unlisted_code_loses_fields",
     "base_cut_to_old_range",
     "empty_child_kept",
     "parent_narrowed_by_reserve",

@@ -164,7 +164,8 @@ def test_a_heap_that_fills_from_the_index_forgets_nothing(monkeypatch: pytest.Mo
     batch = Batch()
     cache.save_all(batch)
     leader.engine.write(batch)
-    leader_task, late_ms = alarms.Alarms(cache, leader.core.metadata, leader.core.usage, Fanout()), world.wall_ms + 120_000
+    leader_task = alarms.Alarms(cache, leader.core.metadata, leader.core.programs, leader.core.usage, Fanout())
+    late_ms = world.wall_ms + 120_000
     rung = [command.key for _ in range(3) for command in leader_task.take(world.now_ms, late_ms)]
     assert sorted(rung) == keys
 

@@ -31,6 +31,18 @@ def walk(space: Space, key: str, code: bytes) -> list[bytes]:
     return codes
 
 
+def test_unlisted_code_enters_at_its_own_version_only_if_it_cannot_have_been_lost() -> None:
+    space = space_of("s", Deployment(b"first", 2, "", 10))
+    assert space.entry_points("a", 2, 0) == []
+    for build in range(DEPLOYMENTS_KEPT_MAX):
+        space = space.deployed(Deployment(b"%d" % build, 2, "", 20 + build))
+    assert set(space.entry_points("a", 2, 15)) == {space.code_hash}
+    assert space.entry_points("a", 2, 25) == space.entry_points("a", 3, 0) == []
+    assert space.entry_points("a", 1, 25) == [b"0", space.code_hash]
+    canary = space.deployed(Deployment(b"canary", 3, "", 500, Plan(keys=("b",))))
+    assert [set(canary.entry_points(key, 2, 25)) for key in "ab"] == [set(), {b"canary"}]
+
+
 def test_a_document_is_upgraded_through_every_version_in_order() -> None:
     space = deployed(1, 2, 3)
     assert walk(space, "a", b"1") == [b"2", b"3"]
