@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from chaos.sim import faults
 from chaos.sim.bounds import Bound
-from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, SMALL_LOGS, TINY_LOGS
+from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, SMALL_BACKLOG, SMALL_LOGS, TINY_LOGS
 from chaos.sim.disasters.plan import (
     Action,
     ArchiveExchanged,
@@ -26,7 +26,6 @@ from chaos.sim.disasters.plan import (
     SourceLost,
     Step,
 )
-from chaos.sim.disasters.stage import BACKLOG_BYTES
 from chaos.sim.fault_plan import Theme, draw_faults
 from chaos.sim.old_code import SHORT_TIMELINES
 from chaos.sim.randomness import Streams
@@ -196,7 +195,7 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
     limits = replace(
         resized(scenario.limits, episode.nodes), shards=episode.shards, replication_factor=episode.replication_factor
     )
-    if episode.archive is not None and episode.archive.backlog_bytes == BACKLOG_BYTES:
+    if episode.archive is SMALL_BACKLOG:
         limits = replace(limits, checkpoints=True)  # the script waits for the log to be truncated
     has_small_logs = episode.archive is SMALL_LOGS or episode.archive is TINY_LOGS
     bounds = (ENTRY_BY_ENTRY,) if has_small_logs else (SHORT_TIMELINES,) if episode.archive is OLD_CODE else ()
