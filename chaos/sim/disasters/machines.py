@@ -85,10 +85,11 @@ class Machines(Observer):
 
     def destroy(self, nodes: list[SimulatedNode]) -> None:
         """Destroy these machines permanently."""
+        # A leader reports its gap even if the operator has not checked yet, but stops once it is destroyed or loses its quorum.
+        if any(node.up and node.core.archiver is not None and node.core.archiver.cut for node in (*nodes, *self.existing)):
+            self.world.archives.has_gap = True
         for node in nodes:
             self.world.note("destroyed", node.name, "")
-            if node.up and node.core.archiver is not None and node.core.archiver.cut:
-                self.world.archives.has_gap = True  # the node reports the gap, even if the operator has not checked yet
             self.destroyed.add(node.name)
             self.world.story.leaving.add(node.name)
             node.kill(1.0, host_down=True)
