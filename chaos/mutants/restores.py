@@ -99,7 +99,10 @@ def narrow_base_kept(patch: Patch) -> None:
 
 @mutant("a plan's audit skips all entries before a fork", _in("child-archived-after-recovery"), checker="losses")
 def reshipped_entries_not_audited(patch: Patch) -> None:
-    patch.set(omissions._Audit, "_last_copy", lambda audit, shard, lineage: lineage.fork)
+    def contains(audit: Any, past: Any, segment: Any, index: LogIndex) -> Any:
+        return audit._lineage_at(segment, index).line < segment.line or before(audit, past, segment, index)
+
+    before = patch.set(omissions._Audit, "_contains", contains)
 
 
 @mutant("a stale range replaces a base before a gap", _in("stale-range-beside-gap"), checker="losses")

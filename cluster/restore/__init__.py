@@ -13,10 +13,12 @@ overlaps         decides which shard owns the hashes that sources of different t
 layout           chooses the shards of a restored cluster, using the recovery planner
 gaps             ends shards before the gaps in their archived logs
 newest           gives shards their newest sources back after such a fallback, for `--latest`
+salvage          the last resort if that leaves a range without a source
 cut              computes the newest consistent cut through the logs of all shards
 orphans          handles shards whose split is missing from the archive
 consistency      ends a restore at the consistent cut, and reports the omitted entries
 omissions        audits a finished plan for archived commands that it omits without saying so
+ownership        proves which hashes a timeline owned, for that audit
 metadata         replays the system shard, and adapts the cluster metadata to a single node
 abandoned        finds the objects that an unsafe isolation has invalidated
 erased           keeps erased documents out of a restore

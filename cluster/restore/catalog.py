@@ -211,7 +211,7 @@ class Catalog:
     before_gaps: dict[ShardId, int] = field(default_factory=dict)
     """The shards that end early because of a gap (`cluster.restore.gaps`), each with the time of its last command."""
     disregarded: dict[ShardId, list[Division]] = field(default_factory=dict)
-    """The original splits of each child for which some were removed from `divisions`. `reset_cuts` puts them back."""
+    """The original splits of each child for which some were removed from `divisions`. `reinstate` puts them back."""
     aside: list[Base] = field(default_factory=list)
     """The intact bases that only the current plan excludes."""
     before_splits: list[tuple[ShardId, RestoreSource]] = field(default_factory=list)
@@ -362,10 +362,17 @@ class Catalog:
         self.lines[base.name.shard, base.name.line].excluded.add(base.name)
 
     def set_aside(self, bases: list[Base]) -> None:
-        """Exclude these bases until `reset_cuts`."""
+        """Exclude these bases until `reinstate`."""
         self.aside = self.aside + bases
         for base in bases:
             self.exclude(base)
+
+    def reinstate(self) -> None:
+        """Put back the splits and bases that the current plan has disregarded or set aside."""
+        self.divisions, self.disregarded = self.divisions | self.disregarded, {}
+        for name, _ in self.aside:
+            self.lines[name.shard, name.line].excluded.discard(name)
+        self.aside = []
 
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
         """Record an unusable object. An object that vanished after it was listed has merely expired, and is ignored."""
@@ -410,10 +417,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
 def reset_cuts(archive: Archive, catalog: Catalog) -> None:
     """Discard the decisions of any earlier plan, and end each timeline at the target time. Raises ArchiveDamaged."""
     catalog.cuts, catalog.mapped, catalog.before_gaps = {}, [], {}
-    catalog.divisions, catalog.disregarded = catalog.divisions | catalog.disregarded, {}
-    for name, _ in catalog.aside:
-        catalog.lines[name.shard, name.line].excluded.discard(name)
-    catalog.aside = []
+    catalog.reinstate()
     _cut(catalog, lambda later: _last_until(archive.entries(later), catalog.at_ms))
 
 

@@ -77,6 +77,12 @@ def end_at_latest(archive: Archive, catalog: Catalog, layout: Layout, metadata: 
     return Ending(layout, layout, list(_unusable(archive, catalog, layout, metadata)), [*reasons, *_torn(layout)])
 
 
+def end_salvaged(layout: Layout, why: str) -> Ending:
+    """End every shard as `cluster.restore.salvage` has chosen. `why` is the error of the regular planner."""
+    reason = f"as a last resort, each range has its newest complete state, even one that a recovery abandoned (otherwise {why})"
+    return Ending(layout, layout, [], [reason, *_torn(layout)])
+
+
 def end_at_cut(archive: Archive, catalog: Catalog, arrange: Arrange, metadata: ClusterMetadata) -> Ending:
     """Lower the cuts of the catalog until they are consistent. Raises ArchiveDamaged."""
     latest, cuts = arrange(()), dict(catalog.cuts)
@@ -100,6 +106,12 @@ def newest_restored_ms(archive: Archive, past: RestoreSource) -> int:
         if times := [entry_time_ms(payload) for _, payload in commands_of(archive, segment)]:
             return times[-1]
     return 0 if past.base is None else past.base.end.now_ms
+
+
+def restored_ms_at(archive: Archive, past: RestoreSource, index: int) -> int:
+    """Return the time of a source's last command up to an index, or 0 if the source starts later. Raises ArchiveDamaged."""
+    entries = [each._replace(last=min(each.last, LogIndex(index))) for each in past.entries if each.first <= index]
+    return newest_restored_ms(archive, past._replace(entries=entries)) if past.point <= index else 0
 
 
 # -- the cut -----------------------------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ Erasures are collected from both the archived log and the erasure markers, becau
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from operator import itemgetter
 from types import MappingProxyType
 
@@ -101,12 +101,30 @@ def erased_later(archive: Archive, lines: LogLineages, layout: Layout) -> Erased
         archive, lines, lambda note: note.line < oldest or note in inherited or _is_restored(note, pasts.get(note.shard))
     )
     newest = {hashed: note.line for note, hashed in sorted(later.items(), key=lambda each: each[0].line)}
-    of_histories = {note for note, erasure in _logged(lines).items() if erasure.history}
-    whole = {hashed for note, hashed in later.items() if note not in of_histories}
+    logged = _logged(lines)
+    hashes = {hash_of(archive.cluster, each.document): key_hash(*each.document) for each in logged.values()}
+    local: dict[int, set[bytes]] = {}
+    for shard, lost in _erased_elsewhere(archive, lines, layout):
+        own = {note: hashed for note, hashed in lost.items() if shard.start <= hashes.get(hashed, shard.start) < shard.end}
+        local[shard.start] = set(own.values())
+        later |= own
+    whole = {hashed for note, hashed in later.items() if note not in logged or not logged[note].history}
     owners = [(shard.start, past.lineage.line) for shard, past in restored]
-    from_ancestors = [each for each in layout.shards if layout.sources[each.shard].shard != each.shard]
-    local = {each.start: _erased_before_split(archive, lines, layout, each) for each in from_ancestors}
-    return Erased(archive.cluster, newest, owners, len(newest.keys() - whole), local)
+    return Erased(archive.cluster, newest, owners, len(set(later.values()) - whole), local)
+
+
+def _erased_elsewhere(archive: Archive, lines: LogLineages, layout: Layout) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
+    """Yield shards with the erasures that they may lack, even if another shard's source has them. Raises ArchiveDamaged."""
+    if not layout.salvaged:
+        from_ancestors = [each for each in layout.shards if layout.sources[each.shard].shard != each.shard]
+        yield from [(each, _erased_before_split(archive, lines, layout, each)) for each in from_ancestors]
+        return
+    oldest = min(layout.salvaged.values())
+    lost = lost_erasures(archive, lines, lambda note: (note.line, note.entry) <= oldest)
+    by_age = sorted(lost, key=lambda note: note.line, reverse=True)
+    originals = {(note.entry, note.offset, lost[note]): note for note in by_age}.values()
+    for each in layout.shards:  # any shard may have owned a salvaged range since
+        yield each, {note: lost[note] for note in originals if (note.line, note.entry) > layout.salvaged[each.shard]}
 
 
 def _pasts_by_source(layout: Layout) -> dict[ShardId, RestoreSource]:
@@ -114,8 +132,8 @@ def _pasts_by_source(layout: Layout) -> dict[ShardId, RestoreSource]:
     return {layout.sources[each.shard].shard: layout.pasts[each.shard] for each in reversed(layout.shards)}
 
 
-def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, child: Shard) -> set[bytes]:
-    """Return the documents that a child's possible ancestors erased after the state from which the child is restored.
+def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, child: Shard) -> dict[ErasedName, bytes]:
+    """Return the erasures of a child's possible ancestors after the state from which the child is restored.
 
     An ancestor's own source may include such an erasure, but no longer the document's range. Raises ArchiveDamaged.
     """
@@ -123,8 +141,7 @@ def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, c
     ancestors = {each.shard for each in layout.shards if source.start <= each.start < child.start}
     ancestors |= {layout.sources[each].shard for each in ancestors}
     end = past.lineage.line, past.last
-    lost = lost_erasures(archive, lines, lambda note: note.shard not in ancestors or (note.line, note.entry) <= end)
-    return set(lost.values())
+    return lost_erasures(archive, lines, lambda note: note.shard not in ancestors or (note.line, note.entry) <= end)
 
 
 def inherited_erasures(lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> dict[ErasedName, Erasure]:

@@ -117,7 +117,7 @@ def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: 
                 continue
             if bases := _narrow_bases(catalog, ranges, source.shard, own.get(source.shard), order.end):
                 catalog.set_aside(bases)
-                catalog.before_gaps.setdefault(order.shard, pasts[source].time_ms)
+                catalog.before_gaps.setdefault(order.shard, _time_before_forks(pasts[source]))
             elif not latest or source.shard == order.shard:
                 _end_with(catalog, source.shard, pasts[source])
             else:
@@ -150,6 +150,12 @@ def _narrow_bases(catalog: Catalog, ranges: ArchivedRanges, shard: ShardId, past
             return bases
         bases += [] if each.base is None else [each.base]
     return []
+
+
+def _time_before_forks(past: RestoreSource) -> int:
+    """Return a time up to which a source has the commands of all its hashes. A recovery may have narrowed it afterward."""
+    lineage = past.lineage.until(past.point)
+    return past._replace(entries=[each for each in past.entries if past.lineage.until(each.last) == lineage]).time_ms
 
 
 def _earlier(catalog: Catalog, shard: ShardId) -> Iterator[RestoreSource]:

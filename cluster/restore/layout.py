@@ -14,6 +14,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
+from types import MappingProxyType
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -39,11 +40,13 @@ class Layout(NamedTuple):
     pasts: for each shard, the base and log entries from which it is restored.
     sources: for each shard, the archived timeline to which that data belongs. The timeline may belong to an ancestor, from
     which the shard was split off.
+    salvaged: in a layout of `cluster.restore.salvage`, the timeline and index up to which each shard has its range's commands.
     """
 
     shard_map: MapState
     pasts: dict[ShardId, RestoreSource]
     sources: dict[ShardId, ArchivedHistory]
+    salvaged: Mapping[ShardId, tuple[int, int]] = MappingProxyType({})
 
     @property
     def shards(self) -> list[Shard]:
@@ -157,7 +160,7 @@ def _skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocum
             pasts = [past, *older_pasts(catalog.lines, catalog.divisions, past)]
             first = next((place for place, each in enumerate(pasts) if shows_takeover(source, each)), 0)
             for base in filter(None, [each.base for each in pasts[:first]]):
-                catalog.exclude(base)
+                catalog.set_aside([base])
                 skipped = True
             continue
         cuts = catalog.cuts | {(source.shard, source.line): LogIndex(0)}

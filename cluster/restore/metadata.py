@@ -17,8 +17,8 @@ from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.raft.lineage import LINES_PROTOCOL_VERSION, Lineage
-from cluster.restore.catalog import Archive, sound
-from cluster.restore.restore_source import RestoreSource
+from cluster.restore.catalog import Archive, Catalog, sound
+from cluster.restore.restore_source import NO_CUTS, RestoreSource, lineage_at
 from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, Isolated
@@ -169,10 +169,9 @@ def restored_metadata(
     rows = tuple([Row(shard, node.node, REPLICA, end, end) for shard, end in ends.items()])
     why = f"restored from the archive of cluster {cluster}"
     origins = (*now.origins, cluster) if has_files else now.origins
-    isolated = (*now.isolated, *_inherited(now.isolated, pasts))
     after = decide(
         Recover("moot backup restore", why, (), rows),
-        replace(now, nodes=(), shard_map=shard_map, isolated=isolated),
+        replace(now, nodes=(), shard_map=shard_map),
         now_ms,
     )
     return replace(
@@ -186,11 +185,34 @@ def restored_metadata(
     )
 
 
-def _inherited(isolated: tuple[Isolated, ...], pasts: Mapping[ShardId, RestoreSource]) -> Iterator[Isolated]:
-    """Yield copies of the isolated commands for the child shards that replay them from a parent's log."""
-    for shard, past in pasts.items():
-        for segment in past.entries:
-            if segment.shard != shard:
-                for each in isolated:
-                    if each.shard == segment.shard and segment.first <= each.index <= segment.last:
-                        yield replace(each, shard=shard)
+def restored_isolations(
+    catalog: Catalog, pasts: Mapping[ShardId, RestoreSource], then: ClusterMetadata, newest: ClusterMetadata | None
+) -> tuple[Isolated, ...]:
+    """Return the isolated commands that the restored shards contain, under the IDs of those shards.
+
+    then, newest: the metadata at the target time, and the latest if that differs. A recovery in between drops isolations.
+
+    The metadata names a command only by shard, index and offset. In another timeline, or in another log that gets the same
+    shard ID, those denote an unrelated command.
+    """
+    found = [replace(each, shard=shard) for shard, each in _isolated_in(pasts, then)]
+    for shard, each in () if newest is None else _isolated_in(pasts, newest):
+        lineage = lineage_at(catalog.lines, catalog.divisions, ShardId(each.shard), NO_CUTS)
+        if lineage is not None and lineage.until(each.index) == pasts[shard].lineage.until(each.index):
+            found.append(replace(each, shard=shard))
+    return tuple(dict.fromkeys(found))
+
+
+def _isolated_in(pasts: Mapping[ShardId, RestoreSource], metadata: ClusterMetadata) -> Iterator[tuple[ShardId, Isolated]]:
+    """Yield each isolation with the shards whose sources have its entry, in the timeline that the recorded recoveries imply."""
+    rows = [row for recovery in metadata.recoveries for row in recovery.shards]
+    inheritable = {0, *[row.last_index + 1 for row in rows]}
+    for each in metadata.isolated:
+        own = [row.last_index + 1 for row in rows if row.shard == each.shard and row.last_index < each.index]
+        for shard, past in pasts.items():
+            if (segment := past.segment_at(each.index)) is None:
+                is_in_log = shard == each.shard and each.index <= past.point
+            else:
+                is_in_log = segment.shard == each.shard
+            if is_in_log and past.lineage.until(each.index).fork in (own[-1:] or inheritable):
+                yield shard, each

@@ -33,17 +33,26 @@ from cluster.raft.lineage import restored_line
 from cluster.raft.messages import Configuration, HardState, Run, SnapshotMeta
 from cluster.restore.abandoned import carrying
 from cluster.restore.catalog import Archive, Catalog, read_catalog, reset_cuts, sound
-from cluster.restore.consistency import LeftOut, commands_of, end_at_cut, end_at_latest, newest_restored_ms
+from cluster.restore.consistency import (
+    Ending,
+    LeftOut,
+    commands_of,
+    end_at_cut,
+    end_at_latest,
+    end_salvaged,
+    newest_restored_ms,
+)
 from cluster.restore.dependencies import Lacks, Load, documents_of, find_lacks, listed_files
 from cluster.restore.erased import Erased, erased_later, without
 from cluster.restore.fallback import exclude_damaged, fall_back
 from cluster.restore.gaps import end_before_lone_bases, end_ranges_before_gaps, end_system_before_gap, refuse_gaps
-from cluster.restore.layout import arrange, superseded_shards
-from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_metadata
+from cluster.restore.layout import Layout, arrange, superseded_shards
+from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, restored_isolations, restored_metadata
 from cluster.restore.newest import newest_sources, update_gaps, with_newest
 from cluster.restore.omissions import audited, early_ends
 from cluster.restore.orphans import recorded_forks
 from cluster.restore.restore_source import LogSegment, RestoreSource, entries_after, older_pasts, past_of
+from cluster.restore.salvage import salvage
 from cluster.restore.stubs import Stub
 from cluster.restore.unreadable import Unreadable, hidden_from_restore
 from cluster.shard.apply.shelving import whole_record
@@ -73,7 +82,8 @@ _REPAIR = "replace the object from a copy, or restore to an earlier time with --
 class Plan:
     """The plan of a restore: the source of each shard, and the data that is left out.
 
-    metadata: the metadata of the cluster that wrote the archive, including that cluster's shard map.
+    metadata: the metadata of the cluster that wrote the archive, including that cluster's shard map. Its isolated commands
+    refer to the restored shards.
     pasts: the base and log entries from which each shard is restored, including shards that `shard_map` omits.
     erased: the documents that are omitted because they were erased after the target time.
     files: whether the archive has large files, or is missing some that the operator may copy into it later.
@@ -146,7 +156,7 @@ def plan_restore(
     """Plan and check a restore of the latest state, or of the state at `at_ms` (Unix milliseconds).
 
     latest: end each shard at its own newest entry up to the target time, instead of at a consistent cut.
-    before_gaps: see `cluster.restore.gaps`.
+    before_gaps: see `cluster.restore.gaps` and `cluster.restore.salvage`.
     skip_unreadable: give up the entries and documents that may exist only in unreadable objects.
     read_files: whether to read large files or only list them.
 
@@ -180,7 +190,7 @@ def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, befo
             what for each, what in catalog.problems.items() if (base := parse_base_name(each)) and name == f"shard {base.shard}"
         ]
         what = ", and ".join([error.message, *damaged[-1:]])
-        if not before_gaps and _has_past_before_gaps(archive, unplanned):
+        if not before_gaps and _has_past_before_gaps(archive, unplanned, latest=latest):
             raise ArchiveDamaged(f"{what}; add --before-gaps to restore the state before the gap", object=name) from error
         if catalog.at_ms >= catalog.begins_ms:
             raise ArchiveDamaged(what, object=name) from error
@@ -188,12 +198,12 @@ def _planned_or_advice(archive: Archive, catalog: Catalog, *, latest: bool, befo
         raise InvalidRequest(f"the archive only reaches back to {begins:%Y-%m-%d %H:%M} UTC: {error.message}") from error
 
 
-def _has_past_before_gaps(archive: Archive, catalog: Catalog) -> bool:
+def _has_past_before_gaps(archive: Archive, catalog: Catalog, *, latest: bool) -> bool:
     try:
-        planned(archive, catalog, latest=True, before_gaps=True)
+        planned(archive, catalog, latest=latest, before_gaps=True)
     except ArchiveDamaged:
         return False
-    return bool(catalog.before_gaps)
+    return True
 
 
 def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_gaps: bool = False) -> Plan:
@@ -211,6 +221,40 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     if SYSTEM_SHARD not in pasts:
         raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
     system = replay_metadata(archive, pasts[SYSTEM_SHARD])
+    cuts, gaps = dict(catalog.cuts), dict(catalog.before_gaps)
+    try:
+        ending, fullest = _regular_ending(archive, catalog, system, latest=latest, before_gaps=before_gaps)
+    except ArchiveDamaged as error:
+        catalog.cuts, catalog.before_gaps, catalog.before_splits = cuts, gaps, []
+        catalog.reinstate()
+        lacks_source = error.details.get("object", "").startswith("shard ")  # otherwise an object has just become unreadable
+        if not (before_gaps and lacks_source) or (layout := salvage(archive, catalog, system)) is None:
+            raise
+        ending, fullest = end_salvaged(layout, error.message), layout
+    shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
+    _find_code(archive, catalog, system, pasts[SYSTEM_SHARD], _deployed(system) - archive.codes)
+    for code_hash in _deployed(system) - archive.codes:
+        raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
+    catalog.mapped = sorted([each.shard for each in shard_map.shards])
+    isolated = restored_isolations(catalog, {shard: pasts[shard] for shard in catalog.mapped}, system.metadata, newest)
+    metadata = replace(system.metadata, isolated=isolated)
+    erased, files = erased_later(archive, catalog.lines, ending.layout), any(True for _ in archive.names(FILES))
+    newest_ms = catalog.newest_ms
+    hidden = hidden_from_restore(catalog, pasts)
+    ends = early_ends(archive, catalog, ending, system.metadata)
+    # The audit counts no commands that follow a gap at which the planner has cut a shard. It does count them at other ends.
+    catalog.before_gaps = {shard: ends[shard] for shard in catalog.before_gaps}
+    left_out = audited(archive, catalog, ending._replace(latest=fullest), system.metadata)
+    catalog.before_gaps = ends
+    if left_out or catalog.before_gaps:
+        newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
+    return Plan(catalog, system, metadata, shard_map, pasts, erased, files, newest_ms, left_out, ending.unverified, hidden)
+
+
+def _regular_ending(
+    archive: Archive, catalog: Catalog, system: SystemDocument, *, latest: bool, before_gaps: bool
+) -> tuple[Ending, Layout]:
+    """Return where the shards that are believed to exist end, and their layout with `latest`. Raises ArchiveDamaged."""
     sources = newest_sources(catalog, system, before_gaps=before_gaps)
     if before_gaps or not catalog.problems:  # otherwise repairing an object may close the gap
         end_before_lone_bases(catalog, system)
@@ -222,26 +266,10 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     sources = [each for each in sources if each.history.shard not in superseded]
     arranged = partial(arrange, catalog, system, superseded)
     fullest = with_newest(catalog, system, arranged(latest=True), sources)
-    if latest:
-        update_gaps(catalog, fullest, sources)
-        ending = end_at_latest(archive, catalog, fullest, system.metadata)
-    else:
-        ending = end_at_cut(archive, catalog, arranged, system.metadata)
-    shard_map, pasts = ending.layout.shard_map, ending.layout.pasts
-    _find_code(archive, catalog, system, pasts[SYSTEM_SHARD], _deployed(system) - archive.codes)
-    for code_hash in _deployed(system) - archive.codes:
-        raise ArchiveDamaged(f"{code_name(code_hash)} is missing", object=code_name(code_hash))
-    metadata = replace(system.metadata, isolated=(newest or system.metadata).isolated)
-    catalog.mapped = sorted([each.shard for each in shard_map.shards])
-    erased, files = erased_later(archive, catalog.lines, ending.layout), any(True for _ in archive.names(FILES))
-    newest_ms = catalog.newest_ms
-    left_out = audited(archive, catalog, ending._replace(latest=fullest), system.metadata)
-    hidden = hidden_from_restore(catalog, pasts)
-    # `audited` and `hidden_from_restore` skip the shards in `before_gaps`, and must not skip these.
-    catalog.before_gaps = early_ends(archive, catalog, ending, system.metadata)
-    if left_out or catalog.before_gaps:
-        newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
-    return Plan(catalog, system, metadata, shard_map, pasts, erased, files, newest_ms, left_out, ending.unverified, hidden)
+    if not latest:
+        return end_at_cut(archive, catalog, arranged, system.metadata), fullest
+    update_gaps(catalog, fullest, sources)
+    return end_at_latest(archive, catalog, fullest, system.metadata), fullest
 
 
 def _note_unrecorded_recoveries(archive: Archive, catalog: Catalog, newest: ClusterMetadata | None) -> None:

@@ -14,6 +14,7 @@ A restore to an earlier time works the same way, but ends each log earlier, at t
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -277,6 +278,11 @@ class RestoreSource(NamedTuple):
         """The time of the newest entry or of the base, or 0. It is too late if the source ends within a log object."""
         return max([each.time_ms for each in self.entries] + [0 if self.base is None else self.base.end.now_ms])
 
+    def segment_at(self, index: int) -> LogSegment | None:
+        """Return the segment from which an entry is replayed, or None if it is not replayed."""
+        place = bisect_left(self.entries, index, key=lambda each: each.last)
+        return self.entries[place] if self.point < index and place < len(self.entries) else None
+
     def restored(self, line: int) -> Lineage:
         """Return the lineage of the restored shard, which continues in timeline `line`."""
         return self.lineage.forked(LogIndex(self.last + 1), line)
@@ -315,6 +321,36 @@ def earlier_pasts(lines: LogLineages, divisions: Divisions, shard: ShardId) -> I
     for lineage, until in ends:
         with suppress(ArchiveDamaged):
             yield _past(lines, divisions, shard, lineage, until, math.inf, None)
+
+
+def complete_pasts(
+    lines: LogLineages, divisions: Divisions, cuts: Cuts, at_ms: float
+) -> Iterator[tuple[ShardId, RestoreSource]]:
+    """Yield the restore sources of all shards and timelines that end at a cut, a gap, a split or a base.
+
+    Any other source within the cuts is a prefix of one of these that covers the same hashes.
+    """
+
+    def cut(shard: ShardId, line: int) -> int:
+        return cuts.get((shard, line), INDEX_MAX)
+
+    ends: list[tuple[ShardId, Lineage, int]] = []
+    found: list[tuple[ShardId, RestoreSource]] = []
+    for (shard, number), line in lines.items():
+        ends += [(shard, line.lineage, min(chain[-1].last, cut(shard, number))) for chain in line.chains()]
+        found += [(shard, _ending(base, [], line.lineage, base.end.through)) for base in line.sources]
+    for child, known in divisions.items():
+        ends += [(each.shard, each.lineage, each.at - 1) for each in known]
+        ends += [(child, each.born, each.at) for each in known if each.born is not None]
+    for shard, lineage, until in ends:
+        with suppress(ArchiveDamaged):
+            past = _past(lines, divisions, shard, lineage, LogIndex(until), at_ms, None)
+            found += [(shard, each) for each in (past, *older_pasts(lines, divisions, past))]
+    for shard, past in found:
+        base = past.base
+        is_late = base is not None and (base.end.now_ms > at_ms or base.end.through > cut(base.name.shard, base.name.line))
+        if not is_late and all(each.last <= cut(each.shard, each.line) for each in past.entries):
+            yield shard, past
 
 
 def older_pasts(lines: LogLineages, divisions: Divisions, past: RestoreSource) -> Iterator[RestoreSource]:

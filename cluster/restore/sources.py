@@ -38,13 +38,16 @@ class ArchivedRanges:
         self._widest = dict(sorted(ends))
         """Each shard's highest known upper bound. A log that starts at index 1 has all documents below that bound."""
 
-    def history(self, shard: ShardId, past: RestoreSource) -> ArchivedHistory | None:
+    def history(self, shard: ShardId, past: RestoreSource, start: int | None = None) -> ArchivedHistory | None:
         """Describe a restore source for the planner, without its last term. Returns None if it covers none of the shard's
         range.
+
+        start: the shard's first hash, if it may differ from that in the newest timeline.
         """
-        if shard not in self.newest:
-            return None
-        start = self.newest[shard][0]
+        if start is None:
+            if shard not in self.newest:
+                return None
+            start = self.newest[shard][0]
         end = 0 if shard == SYSTEM_SHARD else self._end(start, past)
         if end <= start and shard != SYSTEM_SHARD:
             return None

@@ -5,11 +5,13 @@ from __future__ import annotations
 from cluster.access import Access, Authority, Grant, Invitation, NodeAccess, Role
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 from cluster.raft.lineage import Lineage
-from cluster.restore.metadata import restored_metadata
+from cluster.restore.catalog import Catalog
+from cluster.restore.metadata import restored_isolations, restored_metadata
 from cluster.restore.restore_source import LogSegment, RestoreSource
 from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
 from cluster.shardmap.map import MapState, Placement, bootstrap
 from cluster.shardmap.nodes import PlacementSettings, RegisteredNode, Standing
+from cluster.shardmap.recoveries import RecoveredShard, Recovery
 
 NODES = [NodeId(name) for name in ("n1", "n2", "n3")]
 
@@ -63,9 +65,27 @@ def test_users_keep_their_roles_and_no_old_node_its_key() -> None:
     assert after == Access((), access.authorities, access.grants)
 
 
+def isolating(*places: tuple[int, int], recovered_at: int = 0) -> ClusterMetadata:
+    """Metadata that isolates commands by shard and index, optionally after a recovery of shard 1."""
+    row = RecoveredShard(ShardId(1), NODES[0], ReplicaId(1), LogIndex(recovered_at), LogIndex(recovered_at))
+    isolated = tuple([Isolated(shard, index, 0, "it ended nodes", "alice") for shard, index in places])
+    return ClusterMetadata(isolated=isolated, recoveries=(Recovery(1, "", "", (), (row,)),) if recovered_at else ())
+
+
+def isolated(then: ClusterMetadata, newest: ClusterMetadata | None = None) -> set[tuple[int, int]]:
+    catalog = Catalog()
+    catalog.lines.add(ShardId(1), Lineage())
+    return {(each.shard, each.index) for each in restored_isolations(catalog, PASTS, then, newest)}
+
+
 def test_an_isolated_command_stays_so_in_every_log_that_has_it() -> None:
     """Shard 2 begins with the entries of shard 1, from which it was split off."""
-    shard_map = bootstrap(NODES, 2, 3).state
-    isolated = tuple([Isolated(1, index, 0, "it ended nodes", "alice") for index in (20, 35, 51)])
-    after = decided(ClusterMetadata(7, shard_map, isolated=isolated), shard_map)
-    assert {(each.shard, each.index) for each in after.isolated} == {(1, 20), (1, 35), (2, 20)}
+    assert isolated(isolating((1, 20), (1, 35), (1, 51))) == {(1, 20), (1, 35), (2, 20)}
+
+
+def test_an_isolation_does_not_pass_to_another_log_with_the_same_shard_id() -> None:
+    assert isolated(isolating((2, 20), (2, 35), (3, 45))) == {(2, 35)}
+
+
+def test_an_isolation_applies_only_in_its_own_timeline() -> None:
+    assert isolated(isolating((1, 42)), isolating((1, 35), (1, 45), recovered_at=40)) == {(1, 35), (1, 42)}

@@ -246,13 +246,24 @@ def test_nothing_is_restored_without_the_code_that_it_needs() -> None:
         restored(store)
 
 
+def test_a_later_isolation_applies_to_the_restored_shards_only() -> None:
+    world, store, client = started(ArchiveConfig(every_ms=100))
+    fill(client, store, 1)
+    store.run(500)
+    at_ms, index = world.wall_ms, max(store.entries(1))
+    store.run(100)
+    for shard in (9, 1):
+        world.tell_system("isolate", {"shard": shard, "index": index, "offset": 0, "reason": "it ends nodes"})
+    store.run(500)
+    assert [each.shard for each in plan_restore(Archive(store, ""), at_ms).metadata.isolated] == [1]
+
+
 def test_an_earlier_moment_comes_back_whatever_happened_later() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=20))
     fill(client, store, 3)
     before, at_ms = {key: record(world, key) for key in KEYS}, world.wall_ms
     world.run(1_000)
     world.tell_system("deploy", {"space": "tally", "bundle": base64.b64encode(b"tally 2").decode()})
-    world.tell_system("isolate", {"shard": 9, "index": 1_000_000, "offset": 0, "reason": "it ends nodes"})
     fill(client, store, 3, first=4)
     split(world, store)
     fill(client, store, 3, first=7)
@@ -262,7 +273,6 @@ def test_an_earlier_moment_comes_back_whatever_happened_later() -> None:
     crash_and_recover(world, store)
     fill(world.client("n1"), store, 1, first=10, keys="ab")
     store.run(500)
-    assert [each.index for each in plan_restore(Archive(store, ""), at_ms).metadata.isolated] == [1_000_000]
     after = restored(store, at_ms=at_ms)
     assert after.shards == 2
     assert {key: record(after, key) for key in KEYS} == before

@@ -31,6 +31,9 @@ FOUND = {
     7870066: "a lost split that was repeated at the same hash made the archive unrestorable",
     7870072: "the log of a recovered parent counted as proof that its child had no commands before the target time",
     7870148: "a plan dated a stale range by the commands that its recovered parent had run since",
+    7871067: "the audit skipped a shard with a gap, although the gap was dated after the omitted commands",
+    7871109: "a child that survived the loss of its split counted as abandoned, which left its range without a source",
+    7871120: "the checker missed a gap that a leader had reported until it lost its quorum",
 }
 """The regression seeds, each with the bug that it found."""
 

@@ -17,7 +17,7 @@ CASES = [
     ("time-after-unlogged-base", "unlogged_base_cut_off", True),
     ("time-in-reshipped-log", "reshipped_entries_cut_off", True),
     ("time-in-abandoned-line", "unrecorded_recovery_undated", True),
-    ("time-before-overwrite", "overwritten_entries_omitted", False),
+    ("time-before-overwrite", "overwritten_entries_omitted", True),
     ("time-after-abandoned-base", "bases_not_audited", False),
 ]
 """An episode, a mutant, and whether the plan's audit reports what that mutant omits."""
