@@ -197,7 +197,7 @@ def unlisted_code_expires(patch: Patch) -> None:
 
 @mutant("an upgrade from a lost deployment drops fields", _in("withdrawn-expiry"), checker="losses")
 def unlisted_code_loses_fields(patch: Patch) -> None:
-    patch.set(unlisted_code, "fields_dropped", lambda before, after: ())
+    patch.set(unlisted_code, "keeps_values", lambda before, after: True)
 
 
 @mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")

@@ -112,6 +112,15 @@ def fields_dropped(before: Program, after: Program) -> tuple[str, ...]:
     return tuple(lost(before.declaration, after.declaration))
 
 
+def keeps_values(before: Program, after: Program) -> bool:
+    """Whether an upgrade neither drops a field nor resets one whose new type needs a hook. `deploy` checks both itself."""
+    if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
+        return True
+    old, new = before.declaration, after.declaration
+    unset = [new.fields[change.where] for change in hooks_needed(old, new)]
+    return not lost(old, new) and not any(each.name in old.fields or each.was in old.fields for each in unset)
+
+
 def values_lost(before: Iterable[Program], after: Program, held: Collection[str]) -> InvalidBundle | None:
     """Return the error for an upgrade that would lose data, or None. `held` has the fields that hold values."""
     if not isinstance(after, DocumentProgram):

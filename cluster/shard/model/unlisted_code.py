@@ -7,12 +7,12 @@ last two cases it may be newer than listed code, so an upgrade needs one of two 
 - The timeline is full, it began after the last recovery, and the system shard confirms that this node's copy is current
   (`cluster.core.deploy.forgotten_code`).
 
-Invariant: rejoining never drops a field, because no deployment is known to have been checked against the unlisted code.
+Invariant: rejoining never drops or resets a field, because no deployment is known to have been checked against that code.
 """
 
 from __future__ import annotations
 
-from cluster.documents.deploy.version_check import fields_dropped
+from cluster.documents.deploy.version_check import keeps_values
 from cluster.errors import ApplyHalted, CodeMissing
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.program_cache import ProgramCache
@@ -49,7 +49,7 @@ class UnlistedCode:
         for target in candidates[-1:] if directly else candidates:
             if (code_hash, target) not in self._lossless:
                 try:
-                    self._lossless[code_hash, target] = not fields_dropped(programs.get(code_hash), programs.get(target))
+                    self._lossless[code_hash, target] = keeps_values(programs.get(code_hash), programs.get(target))
                 except (CodeMissing, ApplyHalted):
                     programs.compilations.want(target)
                     return target

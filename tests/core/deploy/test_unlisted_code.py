@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 PUBLIC, PRIVATE, RENAMED = "pin: int = field.public(7)", "pin: int = 0", 'code: int = field.public(0, was="pin")'
 SOURCE = """
 from datetime import timedelta
-from cluster import Command, Document, anyone, field, on
+from cluster import Before, Command, Document, anyone, field, on
 
 class Room(Document, version={version}, delete_after=timedelta(seconds=30)):  # build {build}
     gate = anyone
@@ -96,6 +96,19 @@ def test_a_forgotten_rename_loses_neither_the_field_nor_the_document() -> None:
     client.deploy("room", room(5, RENAMED))
     world.run(50)
     assert view(client) == {"code": 7}
+
+
+def test_a_changed_type_awaits_a_hook_for_the_forgotten_version() -> None:
+    fields = """pin: str = field.public("")
+    @on.upgrade(since=1)
+    def first(self, ctx: Command, before: Before) -> None: {}
+    @on.upgrade(since=2)
+    def second(self, ctx: Command) -> None: self.pin = self.pin.strip()"""
+    world, client = slept_through(room(3, fields.format("pass")), room(3, fields.format("pass"), 1))
+    assert view(client) == {"pin": 7}
+    client.deploy("room", room(4, fields.format("self.pin = str(before.pin)")))
+    world.run(50)
+    assert view(client) == {"pin": "7"}
 
 
 def test_a_listed_deployment_drops_a_field_as_usual() -> None:
