@@ -200,7 +200,7 @@ def restored_alarms_ring(patch: Patch) -> None:
 
 @mutant("an earlier moment is restored with what was erased since then", RESTORED_ERASURES)
 def restore_ignores_erasures(patch: Patch) -> None:
-    patch.set(restore, "erased_later", lambda archive, lines, layout: Erased(archive.cluster))
+    patch.set(restore, "erased_later", lambda archive, *_: Erased(archive.cluster))
 
 
 @mutant("alarms stay held after a restore although an operator has released them", RESTORED_CLOCKS)

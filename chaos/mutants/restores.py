@@ -175,6 +175,11 @@ def erasure_of_renamed_shard_overlooked(patch: Patch) -> None:
     patch.set(erased, "_pasts_by_source", lambda layout: {each.shard: layout.pasts[each.shard] for each in layout.shards})
 
 
+@mutant("an abandoned child brings back what its parent erased", _in("zombie-child-after-erasure"), checker="archives")
+def erasure_by_heir_overlooked(patch: Patch) -> None:
+    patch.set(erased, "_erased_by_heirs", lambda *arguments: ())
+
+
 @mutant("a restore insists on the newest base although it is damaged", _in("damaged-newest-bases"), checker="archives")
 def damaged_base_kept(patch: Patch) -> None:
     patch.set(restore, "fall_back", lambda *arguments: False)

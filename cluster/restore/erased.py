@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from functools import partial
+from itertools import chain
 from operator import itemgetter
 from types import MappingProxyType
 
@@ -25,6 +27,7 @@ from cluster.shard.apply.shelving import SHELVES
 from cluster.shard.model.entries import SPLIT_MARK, TIME_PRINCIPAL, CommandKind, LogCommand, decode_entry, encode_entry
 from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import Shard
+from cluster.shardmap.recoveries import Recovery
 
 _NONE: Mapping[bytes, int] = MappingProxyType({})
 _NOTHING = LogCommand(CommandKind.SEND, "", "", "", b"{}", TIME_PRINCIPAL, b"", 0, 0, b"")
@@ -88,8 +91,10 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
     return encode_entry(replace(entry, commands=kept))
 
 
-def erased_later(archive: Archive, lines: LogLineages, layout: Layout) -> Erased:
+def erased_later(archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery] = ()) -> Erased:
     """Return the documents that were erased by commands that are not restored. Restored erasures simply run again in replay.
+
+    recoveries: those that the restored metadata records.
 
     Raises ArchiveDamaged if a marker is unreadable and its entry is not in the log, because the document is then unknown.
     """
@@ -104,9 +109,9 @@ def erased_later(archive: Archive, lines: LogLineages, layout: Layout) -> Erased
     logged = _logged(lines)
     hashes = {hash_of(archive.cluster, each.document): key_hash(*each.document) for each in logged.values()}
     local: dict[int, set[bytes]] = {}
-    for shard, lost in _erased_elsewhere(archive, lines, layout):
+    for shard, lost in chain(_erased_elsewhere(archive, lines, layout), _erased_by_heirs(archive, lines, layout, recoveries)):
         own = {note: hashed for note, hashed in lost.items() if shard.start <= hashes.get(hashed, shard.start) < shard.end}
-        local[shard.start] = set(own.values())
+        local.setdefault(shard.start, set()).update(own.values())
         later |= own
     whole = {hashed for note, hashed in later.items() if note not in logged or not logged[note].history}
     owners = [(shard.start, past.lineage.line) for shard, past in restored]
@@ -125,6 +130,30 @@ def _erased_elsewhere(archive: Archive, lines: LogLineages, layout: Layout) -> I
     originals = {(note.entry, note.offset, lost[note]): note for note in by_age}.values()
     for each in layout.shards:  # any shard may have owned a salvaged range since
         yield each, {note: lost[note] for note in originals if (note.line, note.entry) > layout.salvaged[each.shard]}
+
+
+def _erased_by_heirs(
+    archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery]
+) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
+    """Yield shards with the erasures of later timelines, which took over their ranges if a recovery abandoned those shards.
+
+    A marker alone does not show its document's range. To keep the plan's count exact in ordinary restores, it is used only if
+    its recovery is unrecorded, so that the map may list an abandoned shard. Raises ArchiveDamaged.
+    """
+    logged = _logged(lines)
+    recorded_ms = max([each.at_ms for each in recoveries], default=0)
+    forks = {row.last_index + 1 for each in recoveries for row in each.shards}
+
+    def is_kept(number: int, note: ErasedName) -> bool:
+        if (shipped := lines.get((note.shard, note.line))) is None:
+            return True  # no source is in that timeline
+        ran = shipped.lineage.until(note.entry)  # a survivor ships older erasures again
+        return ran.line <= number or (note not in logged and (ran.fork in forks or ran.line * 1000 <= recorded_ms))
+
+    numbers = {layout.pasts[each.shard].lineage.line for each in layout.shards}
+    for number in sorted(numbers)[:-1]:
+        lost = lost_erasures(archive, lines, partial(is_kept, number))
+        yield from [(each, lost) for each in layout.shards if layout.pasts[each.shard].lineage.line == number]
 
 
 def _pasts_by_source(layout: Layout) -> dict[ShardId, RestoreSource]:

@@ -238,7 +238,8 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     catalog.mapped = sorted([each.shard for each in shard_map.shards])
     isolated = restored_isolations(catalog, {shard: pasts[shard] for shard in catalog.mapped}, system.metadata, newest)
     metadata = replace(system.metadata, isolated=isolated)
-    erased, files = erased_later(archive, catalog.lines, ending.layout), any(True for _ in archive.names(FILES))
+    erased = erased_later(archive, catalog.lines, ending.layout, metadata.recoveries)
+    files = any(True for _ in archive.names(FILES))
     newest_ms = catalog.newest_ms
     hidden = hidden_from_restore(catalog, pasts)
     ends = early_ends(archive, catalog, ending, system.metadata)

@@ -317,3 +317,27 @@ def test_a_recovery_warns_of_a_base_whose_entries_the_archive_lacks() -> None:
         cluster.store.objects[base.end] = encode_end("", 1, base, replace(end, through=cluster.last() + ahead))
         plan = run_command(command(cluster.world, *lost, store=cluster.store).plan(), cluster.world.run)
         assert [each.shard for each in plan.shards if "while commands ran" in each.caution] == [PARENT] * ahead
+
+
+@pytest.mark.slow
+def test_a_marker_alone_keeps_a_document_out_of_an_abandoned_child_in_the_map() -> None:
+    cluster = Cluster(base_commands=8)
+    cluster.isolate("n2")
+    cluster.world.tell_system_at("n1", "split", {"shard": PARENT, "at": AT})
+    cluster.store.run(2_000)
+    lose_nodes(cluster.world, "n1", "n3")
+    recover(cluster.world, "n1", "n3", dated=True)
+    cluster.store.run(2_000)
+    cluster.erase(LOW)
+    cluster.erase(HIGH, history=False)
+    cluster.split()
+    cluster.add(8, *[LOW] * 8)
+    cluster.store.run(1_500)
+    for shard in cluster.plan().catalog.mapped:
+        for base, end, _ in cluster.store.bases(shard):
+            if base.line and (shard, end.end) != (PARENT, AT):
+                del cluster.store.objects[base.end]
+    cluster.drop(lambda part: part.line)
+    assert cluster.plan(latest=True).catalog.mapped == [SYSTEM_SHARD, PARENT, CHILD]
+    low, high = cluster.restored(latest=True)
+    assert (low[:2], high) == ([7, 8], "UNKNOWN_DOCUMENT")

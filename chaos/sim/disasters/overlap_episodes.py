@@ -353,6 +353,36 @@ async def younger_child_at_same_hash(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
+async def zombie_child_after_erasure(stage: Stage) -> None:
+    """A parent erases a history in its abandoned child's range, and splits again. The archived map still has that child."""
+    world = stage.world
+    archive = world.stores.archive_of(world.machines.cluster)
+    await elect_and_archive(stage, system=N2)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.partition(N1)
+    stage.partition(N4)
+    child = await stage.split(PARENT, MIDDLE)
+    await base_of(stage, child)
+    await stage.ship()
+    stage.stall_uploads(N1, N4)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.add_voter(PARENT, N4)
+    await stage.cut_log(PARENT)
+    await stage.erase_history(LAST_KEY)
+    younger = await stage.split(PARENT, MIDDLE)
+    for shard, name in ((SYSTEM_SHARD, N4), (younger, N4), (PARENT, N1)):
+        await stage.elect(shard, name)
+    stage.resume_uploads(N1)
+    await until(lambda: any(each.name.line and each.end.end == MIDDLE for each in _bases(stage, PARENT)))
+    await stage.ship()
+    for latest in (True, False):
+        plan = plan_restore(archive, latest=latest, before_gaps=True)
+        if not plan.pasts[plan.others[-1].shard].lineage.line and not plan.omits(DocumentId(SPACE, LAST_KEY)):
+            raise Violation("archives", f"a restore brings back the erased history of {LAST_KEY} from shard {child}")
+    stage.resume_uploads(N4)
+
+
 def _bases(stage: Stage, shard: ShardId) -> list[Base]:
     catalog = read_catalog(stage.world.stores.archive_of(stage.world.machines.cluster))
     return [base for line in catalog.lines.of(shard).values() for base in line.bases]

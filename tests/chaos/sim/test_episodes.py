@@ -114,6 +114,7 @@ RARER = (
     "abandoned_child_restored",
     "inherited_erasure_overlooked",
     "erasure_of_renamed_shard_overlooked",
+    "erasure_by_heir_overlooked",
 )
 """Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
 BUGS = {mutant.name: mutant for mutant in (*disasters.MUTANTS, *restores.MUTANTS)}
