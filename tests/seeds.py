@@ -60,6 +60,11 @@ def tiered(cases: Iterable[object]) -> list[Any]:
     return [pytest.param(case, marks=pytest.mark.slow if place else ()) for place, case in enumerate(cases)]
 
 
+def thinned(cases: Iterable[object], one_in: int) -> list[Any]:
+    """Parameters for a slow test with one argument: CI runs one in `one_in` cases, and the others are in the extended tier."""
+    return [pytest.param(case, marks=pytest.mark.extended if place % one_in else ()) for place, case in enumerate(cases)]
+
+
 def seeds(fixed: Collection[int]) -> list[Any]:
     """`tiered` parameters for a test that must pass with any seed: the fixed seeds, or as many fresh ones in `make fuzz`."""
     if fuzz_seed() is None:

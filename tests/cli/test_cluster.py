@@ -279,6 +279,7 @@ def test_a_cluster_whose_ports_another_one_has_starts_nothing_and_touches_nothin
     [(signal.SIGINT, []), (signal.SIGTERM, ["sh", "-c", 'trap "" INT; exec "$0" "$@"'])],
     ids=["Ctrl-C", "SIGTERM in a shell's background"],
 )
+@pytest.mark.extended
 def test_foreground_cluster_stops_its_nodes_when_it_is_told_to(tmp_path: Path, number: int, shell: list[str]) -> None:
     local = LocalCluster.create(tmp_path / ".moot", 1, shards=1)
     command = [*shell, sys.executable, "-m", "cluster", "up", "--json"]

@@ -38,6 +38,7 @@ def dashboards_of(pid: int) -> list[psutil.Process]:
     return found
 
 
+@pytest.mark.extended
 def test_moot_up_starts_the_dashboard_when_somebody_opens_it(tmp_path: Path) -> None:
     local = LocalCluster.create(tmp_path / ".moot", 1, shards=1)
     command = [sys.executable, "-m", "cluster", "up"]

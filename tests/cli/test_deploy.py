@@ -105,6 +105,7 @@ def test_a_failed_build_deploys_nothing(deploy: Deploy, tmp_path: Path) -> None:
 
 
 @needs_node
+@pytest.mark.extended
 def test_the_party_template_passes_its_tests(deploy: Deploy, tmp_path: Path) -> None:
     """With `ALL_SEEDS` and in `make fuzz`, it is also deployed and played, which is slow and races the countdown."""
     assert called("new", "my_game", "--template", "party", cwd=tmp_path).code == 0

@@ -102,6 +102,7 @@ def test_a_new_page_is_built_and_passes_its_test_in_a_browser(tmp_path: Path) ->
 
 
 @pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed; this test is about TypeScript")
+@pytest.mark.extended
 async def test_a_new_document_in_typescript_passes_its_tests_and_has_a_live_page(tmp_path: Path) -> None:
     pytest.importorskip("wasmtime", reason="the extra moot[wasm] is not installed")
     project = made(tmp_path, "my_thing", Template.COUNTER, Language.TYPESCRIPT)
@@ -243,6 +244,7 @@ def test_a_project_names_its_document_and_nothing_outside_of_itself(tmp_path: Pa
         from_path(project)
 
 
+@pytest.mark.extended
 def test_the_page_is_served_until_the_command_is_told_to_stop(tmp_path: Path) -> None:
     project = made(tmp_path, "duel", Template.GAME)
     process = subprocess.Popen(

@@ -37,6 +37,7 @@ def run(program: str, *arguments: str, cwd: Path) -> subprocess.CompletedProcess
     "command",
     ["node start --init --node-id n1 --data-dir data", "up", "demo", "play", "dev note.py", "testkit note.py", "chaos sim"],
 )
+@pytest.mark.extended
 def test_a_command_that_runs_documents_fails_with_a_message(command: str, tmp_path: Path) -> None:
     (tmp_path / "note.py").write_text(DOCUMENT)
     done = run(MOOT, *command.split(), cwd=tmp_path)

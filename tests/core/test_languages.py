@@ -100,6 +100,7 @@ def auction(module: bytes, version: int) -> bytes:
 
 
 @pytest.mark.parametrize("language", ["python", "js"])
+@pytest.mark.extended
 def test_a_document_changes_its_language_under_load_and_back(tmp_path: Path, language: str) -> None:
     """To C and back. Meanwhile one of the other nodes is down now and then, and some commands take too many steps."""
     module = b""

@@ -18,6 +18,7 @@ from tests.end_to_end.clusters import run_moot
 GAMES = 24
 
 
+@pytest.mark.extended
 async def test_a_leaderboard_has_the_games_of_all_shards_also_after_a_leader_was_killed(live: LiveCluster) -> None:
     await live.deploy("games", Path(cluster.examples.leaderboard.__file__))
 

@@ -177,6 +177,7 @@ async def test_a_node_with_a_damaged_store_gets_new_replicas(
     await check_whole(live, totals)
 
 
+@pytest.mark.extended
 async def test_every_node_loses_its_store_one_after_the_other(live: LiveCluster) -> None:
     totals = await begun(live, "lost", 5)
     for victim in live.nodes:
@@ -228,6 +229,7 @@ def hanging_disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("fsync_mode", ["thread", "inline"])
+@pytest.mark.extended
 async def test_a_leader_whose_disk_hangs_is_replaced_and_comes_back(
     folder: Path, hanging_disks: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest, fsync_mode: str
 ) -> None:

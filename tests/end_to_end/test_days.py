@@ -17,6 +17,7 @@ from chaos.sim.days import Story
 
 
 @pytest.mark.parametrize("story", [Story.ROLL, Story.ZONE], ids=lambda story: story.value)
+@pytest.mark.extended
 async def test_no_acknowledged_write_is_lost_duplicated_or_reordered(story: Story, folder: Path) -> None:
     """test_joining and test_placement cover the other stories."""
     found = await run_story(story, folder)

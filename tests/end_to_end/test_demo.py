@@ -10,6 +10,7 @@ from chaos.live.processes import LiveCluster
 from cluster.v1 import admin_pb2, documents_pb2
 
 
+@pytest.mark.extended
 async def test_audit_notices_a_wrong_text_and_wrong_messages(live: LiveCluster) -> None:
     """The audit passes for the real document, and fails for each difference."""
     payloads = [payload_of([(place, 0, letter)]) for place, letter in enumerate("abc")]

@@ -90,6 +90,7 @@ async def test_full_disks_stop_writes_alone_and_the_cluster_comes_back(live: Liv
         await check_total(2)
 
 
+@pytest.mark.extended
 async def test_writers_and_another_program_fill_the_disks_in_turn(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One round of `moot chaos disks`. It also judges how long reads stood still, which depends on the machine."""
     monkeypatch.setattr("chaos.live.full_disks.FULL_S", 2.0)

@@ -47,6 +47,7 @@ def wait_until_it_serves(log: Path) -> None:
     until(log.read_text, lambda text: "serves on" in text)
 
 
+@pytest.mark.extended
 def test_the_commands_of_the_manual_make_a_secure_cluster(machines: Hosts, tmp_path: Path) -> None:
     home = {**ENVIRONMENT, "HOME": str(tmp_path)}
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.command_errors import Exit
@@ -27,6 +29,7 @@ async def one_is_missing(live: LiveCluster) -> bool:
     return all(answer.nodes_alive < answer.nodes_total for answer in answers)
 
 
+@pytest.mark.extended
 async def test_every_node_is_restarted_in_turn_and_nothing_is_lost_or_moved(tmp_path: Path) -> None:
     settings: dict[str, str | int] = {"placement_dead_after_ms": DEAD_AFTER_MS, "placement_warm_up_ms": 2_000}
     async with LiveCluster(tmp_path / "cluster", 4, shards=4, settings=settings) as live:

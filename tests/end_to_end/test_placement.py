@@ -7,6 +7,8 @@ import shutil
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chaos.live.load import LEDGER, Load
 from chaos.live.processes import LiveCluster, until
 from cluster.command_errors import Exit
@@ -76,6 +78,7 @@ async def _evened_out(live: LiveCluster) -> bool:
     return len(counts) == 5 and max(counts) - min(counts) <= 2 and min(counts) > 0
 
 
+@pytest.mark.extended
 async def test_frozen_shards_do_not_move_and_shards_why_says_so(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 4, shards=2, settings=SETTINGS) as live:
         await until(lambda: settled(live), "the replicas are where they should be")

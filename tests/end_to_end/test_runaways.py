@@ -133,6 +133,7 @@ app.main()
 """
 
 
+@pytest.mark.extended
 def test_moot_dev_names_the_line_of_a_runaway_and_comes_back_after_a_stuck_call(tmp_path):
     (tmp_path / "runaway_document.py").write_text(SOURCE)
     command = [sys.executable, "-c", DEV_WITHOUT_CHARGES, "dev", "runaway_document.py", "--port", "0", "--json"]

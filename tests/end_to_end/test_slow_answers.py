@@ -6,6 +6,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chaos.live.processes import LiveCluster, until
 from cluster.client import connect
 from cluster.documents.deploy.bundle import from_source
@@ -30,6 +32,7 @@ SENDERS = 24
 HOT = {"space": "burn", "key": "hot"}
 
 
+@pytest.mark.extended
 async def test_status_names_who_makes_answers_slow_until_it_is_over(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 1, shards=2) as live:
         await live.deploy_bundle("burn", from_source(BURN).encode())

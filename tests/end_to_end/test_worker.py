@@ -13,6 +13,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chaos.live.processes import LiveCluster, until
 from cluster.client import connect
 from cluster.local.local_cluster import LocalCluster, environment_of_children
@@ -105,6 +107,7 @@ async def test_functions_answer_while_the_leader_is_killed_and_end_what_they_hav
             assert (await log(7))[6] == "4"
 
 
+@pytest.mark.extended
 def test_moot_up_runs_the_functions_of_its_project_and_says_what_keeps_them_from_answering(tmp_path: Path) -> None:
     project(tmp_path)
     (tmp_path / "pyproject.toml").write_text('[tool.moot]\ndocument = "shop"\n')

@@ -34,6 +34,7 @@ def joined(count: int, seed: int, **faults: float) -> Network:
 
 
 @pytest.mark.parametrize("count", SIZES)
+@pytest.mark.extended
 def test_all_meet_in_time_and_a_crashed_node_is_dead_to_everybody_and_nobody_else_is(count: int) -> None:
     for seed in range(8 if count <= 10 else 1):
         network = joined(count, seed)
@@ -206,6 +207,7 @@ def test_a_second_process_under_one_name_silences_the_first_which_is_told() -> N
 
 
 @pytest.mark.parametrize("count", [3, 10, 30])
+@pytest.mark.extended
 def test_a_quiet_cluster_sends_less_than_a_kilobyte_a_second_and_node(count: int) -> None:
     network = joined(count, 14)
     network.run(60_000)

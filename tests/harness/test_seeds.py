@@ -54,6 +54,7 @@ def test_fuzzing_draws_fresh_seeds_and_reaches_every_case(monkeypatch: pytest.Mo
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_examples_depend_on_the_fuzz_seed_but_not_on_the_environment_or_other_modules(tmp_path: Path) -> None:
     project = Project(tmp_path)
     project.write("test_recorder.py", RECORDER)

@@ -61,6 +61,7 @@ def test_a_slow_test_that_the_slow_tier_would_miss_fails_in_the_fast_tier(projec
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_the_fast_tier_fails_with_a_hint_if_only_slow_tests_are_selected(project: Project) -> None:
     done = project.pytest("--tier=fast", "--numprocesses=1", SLOW_DIRECTORIES[0])
     assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED

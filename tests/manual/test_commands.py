@@ -91,6 +91,7 @@ def test_commands_run_as_printed(page: Path, clusters: Clusters, reader: Reader)
     reader.have_running()
 
 
+@pytest.mark.extended
 def test_commands_about_busy_nodes_run_as_printed(clusters: Clusters, reader: Reader, tmp_path: Path) -> None:
     own = reader.local = LocalCluster.create(tmp_path / "busy", 1, shards=1, tied=True)
     try:

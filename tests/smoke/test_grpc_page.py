@@ -39,6 +39,7 @@ def check_watch(shell: Shell, block: str) -> None:
         until(output.read_text, lambda text: "patch:" in text and "/total" in text)
 
 
+@pytest.mark.extended
 def test_calls_run_as_printed(tmp_path: Path) -> None:
     require_grpcurl()
     with closing(Shell(tmp_path)) as shell:

@@ -369,6 +369,7 @@ FINDINGS = {
 
 
 @pytest.mark.parametrize("name", FINDINGS)
+@pytest.mark.extended
 def test_findings_have_a_line(installed: Path, name: str) -> None:
     policy, line, finding = FINDINGS[name]
     folder = installed / name

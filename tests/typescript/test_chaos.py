@@ -52,6 +52,7 @@ def adding(tested: Any, others: Any) -> Declaration:
 
 
 @pytest.mark.parametrize(("tested", "other"), [("python", "typescript"), ("typescript", "python")])
+@pytest.mark.extended
 def test_each_follows_the_other_in_a_cluster_with_faults(classes: Classes, tested: str, other: str) -> None:
     assert run_seed(adding(classes[tested], [classes[other]]), first_seed()) is None
 

@@ -131,6 +131,7 @@ def test_browser_client(live: LiveCluster, sources: dict[str, Path], language: s
 
 
 @in_both_languages
+@pytest.mark.extended
 def test_javascript_test_kit(sources: dict[str, Path], language: str) -> None:
     check(language, JAVASCRIPT_ROWS, *sent_by_node(sources[language].parent, str(sources[language])))
 

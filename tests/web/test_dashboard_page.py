@@ -101,6 +101,7 @@ async def test_a_page_says_that_it_is_late_until_the_next_status_comes(tmp_path:
 
 
 @pytest.mark.usefixtures("patient")
+@pytest.mark.extended
 async def test_an_operator_sees_what_is_wrong_and_how_a_document_came_to_be(tmp_path: Path) -> None:
     async with LiveCluster(tmp_path / "cluster", 3, shards=2) as live:
         await live.deploy("chat", example("chat"))

@@ -68,6 +68,7 @@ def test_no_alarm_is_false(sound: type[Chaos]) -> None:
     assert run_seed(declaration, seed) is None
 
 
+@pytest.mark.extended
 def test_a_seed_is_the_same_run_whatever_the_hashes_of_texts_are() -> None:
     source = f"from chaos.authored.seeds import *; print(run(draw_test({CARDS!r}, 3)).trace)"
     other = environment() | {"PYTHONHASHSEED": "7"}

@@ -29,6 +29,7 @@ def printed() -> list[str]:
     return re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), flags=re.MULTILINE | re.DOTALL)
 
 
+@pytest.mark.extended
 def test_all_files_run_as_printed(tmp_path: Path) -> None:
     code, said = run_pytest(tmp_path, "\n".join(printed()), "--chaos-seeds", "1")
     assert (code, "3 passed" in said) == (0, True), said

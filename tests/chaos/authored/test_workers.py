@@ -120,6 +120,7 @@ def test_a_worker_that_undoes_nothing_is_found_and_the_seed_repeats(runner: Runn
 
 
 @RUNNERS
+@pytest.mark.extended
 def test_an_attempt_that_hangs_ends_by_the_time_of_the_document(runner: Runner) -> None:
     @worker(PAYMENTS, timeout=timedelta(minutes=20), within=timedelta(minutes=30))
     async def hang(order: Order) -> Receipt:

@@ -16,6 +16,7 @@ SEED = 142
 """Nodes die, and the leader changes."""
 
 
+@pytest.mark.extended
 def test_everybody_in_a_crowd_sees_the_last_change() -> None:
     """Some leave meanwhile, and a third come anew."""
     plan = CrowdPlan(1_000, 300, leaves_ms=(0.0, 900.0, 0.0), returns_ms=(0.0, 0.0, 1_500.0))

@@ -13,10 +13,11 @@ from tests.seeds import first_seed, fuzz_seed
 pytestmark = pytest.mark.slow
 
 FRESH_SEEDS = 20
-"""For each round of `make fuzz`. A gating run has time for only one seed."""
+"""For each round of `make fuzz`. Other runs have time for only one seed."""
 
 
 @pytest.mark.parametrize("offset", range(1 if fuzz_seed() is None else FRESH_SEEDS))
+@pytest.mark.extended
 def test_the_operator_repairs_the_disasters_of_a_seed(offset):
     outcome = run(DISASTERS.draw(first_seed() + offset))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=DISASTERS))

@@ -34,6 +34,7 @@ def test_a_document_that_diverges_on_one_node_is_found_and_healed(seed: int, vic
     assert "divergences_undecided" not in outcome.marks
 
 
+@pytest.mark.extended
 def test_a_document_that_diverges_is_healed_although_leaders_die() -> None:
     for seed in share(range(6, 9), 1):
         outcome = planted(
@@ -44,6 +45,7 @@ def test_a_document_that_diverges_is_healed_although_leaders_die() -> None:
 
 
 @pytest.mark.parametrize("seed", share([1, 3], 1))
+@pytest.mark.extended
 def test_a_document_that_nobody_can_decide_about_goes_on_when_an_operator_has(seed: int) -> None:
     """While handlers see wrong values, the document freezes again in its new epoch, and is thawed again."""
     outcome = planted(seed, "n1", LeaderCrash(1_700.0, 2_100.0, 1, "applied", 0.0), everywhere=True, thaws=True)
@@ -52,6 +54,7 @@ def test_a_document_that_nobody_can_decide_about_goes_on_when_an_operator_has(se
     assert outcome.marks["thaws"] >= 1
 
 
+@pytest.mark.extended
 def test_without_an_operator_a_frozen_document_stays_frozen() -> None:
     outcome = planted(1, "n1", everywhere=True)
     assert not outcome.failed, "\n".join(failure_lines(outcome))

@@ -18,7 +18,7 @@ from chaos.sim.disasters.plan import BACKLOG_COMMANDS, Scripted
 from chaos.sim.disasters.traffic import Traffic
 from chaos.sim.report import failure_lines, verdict
 from chaos.sim.run import run
-from tests.seeds import first_seed, share
+from tests.seeds import first_seed, share, thinned
 
 RARER = (
     "unwell_survivor_ignored",
@@ -124,7 +124,7 @@ PLAYED = [*WITH_BUG, *share([episode for episode in SCRIPTED if episode not in W
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("episode", PLAYED)
+@pytest.mark.parametrize("episode", thinned(PLAYED, 2))
 def test_the_operator_repairs_an_episode(episode):
     outcome = run(SCRIPTED[episode].draw(first_seed()))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=SCRIPTED[episode]))
@@ -132,6 +132,7 @@ def test_the_operator_repairs_an_episode(episode):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("episode", "seed"), [("named-parent", 3), ("uninformed-survivor", 2)])
+@pytest.mark.extended
 def test_an_episode_expects_only_what_survives_while_random_clients_write(episode, seed, monkeypatch):
     """Random seeds play episodes under load, so the lost nodes have commands that neither a survivor nor the archive has."""
     monkeypatch.setattr(Traffic, "_change", AsyncMock())  # random moves would only prolong the repair
@@ -155,6 +156,7 @@ def test_a_recovery_accepts_every_node_that_status_lists_as_lost():
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_a_child_returns_to_a_shard_map_that_lost_it_while_its_replica_was_reopening():
     """Only some seeds have this timing."""
     outcome = run(SCRIPTED["ceded-range-ahead-of-archive"].draw(2))

@@ -55,6 +55,7 @@ def test_a_system_shard_that_depends_on_one_host_is_detected() -> None:
         ("shard-growth", "placement_grows_too_far", "shard growth"),
     ],
 )
+@pytest.mark.extended
 def test_an_episode_passes_and_detects_its_mutant(episode: str, mutant: str, checker: str) -> None:
     suite = ROUTINES[episode]
     outcome = run(suite.draw(0))

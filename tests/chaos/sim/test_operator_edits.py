@@ -16,6 +16,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("seed", share((3, 11, 17, 29, 42), 1))
+@pytest.mark.extended
 def test_what_an_operator_changes_takes_effect_once_and_in_order(seed: int) -> None:
     outcome = run(replace(trimmed(draw(seed)), operator_edits=True))
     assert not outcome.violation, (outcome.checker, outcome.violation)

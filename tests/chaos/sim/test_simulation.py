@@ -192,10 +192,19 @@ FOUND_BUGS = {
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
 
-def test_a_range_of_seeds_keeps_every_promise() -> None:
+@pytest.fixture(scope="module")
+def first_seeds() -> Totals:
+    return sweep(range(first_seed(), first_seed() + FRESH_SEEDS_MIN), PROCESSES)
+
+
+def test_the_first_seeds_keep_every_promise(first_seeds: Totals) -> None:
+    assert not first_seeds.failures, "\n".join(failure_lines(first_seeds.failures[0]))
+
+
+@pytest.mark.extended
+def test_a_range_of_seeds_keeps_every_promise(first_seeds: Totals) -> None:
     """Runs as many seeds as it takes to reach every common mark. A failing one is printed with the command that replays it."""
-    first = first_seed()
-    totals = sweep(range(first, first + FRESH_SEEDS_MIN), PROCESSES)
+    first, totals = first_seed(), first_seeds
     for seed in range(first + FRESH_SEEDS_MIN, first + FRESH_SEEDS_MAX):
         if totals.failures or (set(totals.marks) >= RARE - UNCOMMON and len(totals.faults) >= 15):
             break
@@ -251,6 +260,7 @@ def test_seeds_that_found_bugs_pass(seed: int, replayed: Callable[[int], Outcome
     assert not outcome.failed, f"{FOUND_BUGS[seed]}\n" + "\n".join(failure_lines(outcome))
 
 
+@pytest.mark.extended
 def test_the_same_seed_is_the_same_run(thorough: Swept) -> None:
     """The digests of all events are equal, also in another process with other string hashes."""
     seeds = share(THOROUGH_SEEDS, 1)

@@ -204,6 +204,7 @@ def test_a_file_whose_note_is_damaged_comes_again(then: str) -> None:
 
 
 @pytest.mark.parametrize("crashes", [False, True])
+@pytest.mark.extended
 def test_the_parts_of_a_file_go_although_its_note_is_damaged(crashes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing said where they were. So they stayed on the disk for ever, also after an erasure."""
     world, client, sent = with_upload()

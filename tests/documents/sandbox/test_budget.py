@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from cluster.documents.runtime import Code, Outcome
+from tests.seeds import thinned
 
 MEMORY_MAX = 512 * 1024 * 1024
 
@@ -184,7 +185,7 @@ def imports_and_body(name: str) -> tuple[str, str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", WITHOUT_END)
+@pytest.mark.parametrize("name", thinned(WITHOUT_END, 5))
 def test_work_without_end_uses_up_the_steps_and_is_rolled_back(handler: Handler, name: str) -> None:
     top, body = imports_and_body(name)
     memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024

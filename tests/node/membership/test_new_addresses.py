@@ -74,6 +74,7 @@ async def seen_at_last(nodes: list[Node], expected: dict[str, int]) -> list[dict
 
 
 @pytest.mark.parametrize("secure", [False, True], ids=["plain", "secure"])
+@pytest.mark.extended
 async def test_nodes_find_each_other_again_when_all_addresses_changed(tmp_path: Path, secure: bool) -> None:
     (tmp_path / "secrets").write_text(Secrets.create().encode())
     first = new_places()
