@@ -19,6 +19,7 @@ orphans          handles shards whose split is missing from the archive
 consistency      ends a restore at the consistent cut, and reports the omitted entries
 omissions        audits a finished plan for archived commands that it omits without saying so
 ownership        proves which hashes a timeline owned, for that audit
+forks            matches recorded recoveries with archived timelines
 metadata         replays the system shard, and adapts the cluster metadata to a single node
 abandoned        finds the objects that an unsafe isolation has invalidated
 erased           keeps erased documents out of a restore

@@ -18,6 +18,7 @@ from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.raft.lineage import LINES_PROTOCOL_VERSION, Lineage
 from cluster.restore.catalog import Archive, Catalog, sound
+from cluster.restore.forks import forks_by_shard
 from cluster.restore.restore_source import NO_CUTS, RestoreSource, lineage_at
 from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.messages.ready import ReadyBuilder
@@ -195,20 +196,22 @@ def restored_isolations(
     The metadata names a command only by shard, index and offset. In another timeline, or in another log that gets the same
     shard ID, those denote an unrelated command.
     """
-    found = [replace(each, shard=shard) for shard, each in _isolated_in(pasts, then)]
-    for shard, each in () if newest is None else _isolated_in(pasts, newest):
+    found = [replace(each, shard=shard) for shard, each in _isolated_in(catalog, pasts, then)]
+    for shard, each in () if newest is None else _isolated_in(catalog, pasts, newest):
         lineage = lineage_at(catalog.lines, catalog.divisions, ShardId(each.shard), NO_CUTS)
         if lineage is not None and lineage.until(each.index) == pasts[shard].lineage.until(each.index):
             found.append(replace(each, shard=shard))
     return tuple(dict.fromkeys(found))
 
 
-def _isolated_in(pasts: Mapping[ShardId, RestoreSource], metadata: ClusterMetadata) -> Iterator[tuple[ShardId, Isolated]]:
+def _isolated_in(
+    catalog: Catalog, pasts: Mapping[ShardId, RestoreSource], metadata: ClusterMetadata
+) -> Iterator[tuple[ShardId, Isolated]]:
     """Yield each isolation with the shards whose sources have its entry, in the timeline that the recorded recoveries imply."""
-    rows = [row for recovery in metadata.recoveries for row in recovery.shards]
-    inheritable = {0, *[row.last_index + 1 for row in rows]}
+    forks = forks_by_shard(catalog.lines, metadata.recoveries)
+    inheritable = {0}.union(*forks.values())
     for each in metadata.isolated:
-        own = [row.last_index + 1 for row in rows if row.shard == each.shard and row.last_index < each.index]
+        own = [fork for fork in forks.get(ShardId(each.shard), ()) if fork <= each.index]
         for shard, past in pasts.items():
             if (segment := past.segment_at(each.index)) is None:
                 is_in_log = shard == each.shard and each.index <= past.point

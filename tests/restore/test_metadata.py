@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+from msgspec.structs import replace
+
 from cluster.access import Access, Authority, Grant, Invitation, NodeAccess, Role
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Catalog
+from cluster.restore.forks import forks_by_shard
 from cluster.restore.metadata import restored_isolations, restored_metadata
 from cluster.restore.restore_source import LogSegment, RestoreSource
 from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
@@ -89,3 +93,22 @@ def test_an_isolation_does_not_pass_to_another_log_with_the_same_shard_id() -> N
 
 def test_an_isolation_applies_only_in_its_own_timeline() -> None:
     assert isolated(isolating((1, 42)), isolating((1, 35), (1, 45), recovered_at=40)) == {(1, 35), (1, 42)}
+
+
+@pytest.mark.parametrize(
+    ("ends", "timelines", "forks"),
+    [
+        pytest.param([40], [(44, 1000)], [44], id="padded"),
+        pytest.param([40], [(44, 1)], [44], id="numbered consecutively"),
+        pytest.param([40, 40], [(44, 1000)], [44, 44], id="recorded twice"),
+        pytest.param([40], [(41, 990), (44, 1000)], [41], id="not padded"),
+        pytest.param([40], [(44, 2000)], [41], id="a later recovery"),
+        pytest.param([42, 40], [(44, 990)], [44, 41], id="an earlier recovery"),
+    ],
+)
+def test_a_recovery_is_matched_with_its_own_fork(ends: list[int], timelines: list[tuple[int, int]], forks: list[int]) -> None:
+    lines = Catalog().lines
+    for fork, number in timelines:
+        lines.add(ShardId(1), Lineage().forked(LogIndex(fork), number))
+    recoveries = [replace(isolating(recovered_at=end).recoveries[0], at_ms=1_000_000) for end in ends]
+    assert forks_by_shard(lines, recoveries) == {1: forks}

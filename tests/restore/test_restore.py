@@ -258,6 +258,26 @@ def test_a_later_isolation_applies_to_the_restored_shards_only() -> None:
     assert [each.shard for each in plan_restore(Archive(store, ""), at_ms).metadata.isolated] == [1]
 
 
+@pytest.mark.parametrize("padding", [0, 3])
+def test_an_isolation_after_a_recovery_is_restored(padding: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    world, store, client = started(ArchiveConfig(every_ms=100))
+    fill(client, store, 1)
+    store.run(500)
+    survivor = world.nodes[NODE].core.replicas[PARENT]
+    last, newest = survivor.raft.last_index, type(survivor.stored).newest_entry.fget
+    ahead = property(lambda stored: last + padding if stored is survivor.stored else newest(stored))
+    monkeypatch.setattr(type(survivor.stored), "newest_entry", ahead)
+    crash_and_recover(world, store)
+    store.run(1_000)
+    fill(world.client("n1"), store, 1, first=2)
+    raft = world.nodes[NODE].core.replicas[PARENT].raft
+    assert raft.configuration.lineage.fork == last + padding + 1
+    index = raft.last_index
+    world.tell_system("isolate", {"shard": PARENT, "index": index, "offset": 0, "reason": "it ends nodes"})
+    store.run(500)
+    assert [each.index for each in plan_restore(Archive(store, ""), math.inf).metadata.isolated] == [index]
+
+
 def test_an_earlier_moment_comes_back_whatever_happened_later() -> None:
     world, store, client = started(ArchiveConfig(every_ms=100, base_commands=20))
     fill(client, store, 3)
