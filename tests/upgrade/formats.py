@@ -87,6 +87,7 @@ _SINCE_4 = {
     "SHARD_SAVED": "0.4.0: older releases neither read nor write it",
     **dict.fromkeys(("CopyQuery", "CopyReply"), "0.4.0: only with log semantics 4"),
     **dict.fromkeys(("AbortQuery", "AbortReply", "DocumentCheckpoint.aborted_ms"), "0.4.0: only with log semantics 4"),
+    "FindHeldRequest.deployments": "0.4.0: an older leader ignores it, and does not check pending upgrades",
     **dict.fromkeys(("SetMaintenanceRequest.host", "Maintenance.host"), "0.4.0: used only while no older node is connected"),
     **dict.fromkeys(("router credential", "Introduction.metadata_version"), "0.4.0: older releases have no routers"),
     "stuck read": "0.4.0: older releases neither read nor write it",

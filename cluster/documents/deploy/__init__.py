@@ -35,6 +35,7 @@ Helpers of these stages:
 Checks that run when a program is deployed to a space:
 
     same_code.py          detects a redeployment of unchanged code
+    filled_fields.py      finds the fields that an upgrade may fill
     version_check.py      checks that a new version is compatible with the deployed ones
     link_check.py         checks links against the exports of other spaces
     send_check.py         checks messages to other spaces against their handlers

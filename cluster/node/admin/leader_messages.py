@@ -86,6 +86,7 @@ class FindHeldRequest(Struct, frozen=True):
     """A query that asks which of `fields` hold a value in at least one document of `space`.
 
     keys, prefix, percent: the rollout plan of the deployment that is being checked.
+    deployments: `Space.deployments` in the caller's metadata.
     end: the end of the shard's hash range in the caller's shard map.
     """
 
@@ -96,6 +97,7 @@ class FindHeldRequest(Struct, frozen=True):
     prefix: str = ""
     percent: int = 100
     end: int = 0
+    deployments: int | UnsetType = UNSET
 
 
 class FindHeldResponse(Struct, frozen=True):

@@ -153,7 +153,7 @@ async def _compare(context: AdminContext, space: Space, after: Program, plan: Pl
         await _check_follows(context, space, newest, predecessors, after, force=request["force"])
         warnings = names_gone(newest, after)
     ending = {name: None for before in predecessors for name in fields_dropped(before, after)}
-    dropped = [*ending] if request["drop_fields"] else await _held(context, space.name, [*ending], plan)
+    dropped = [*ending] if request["drop_fields"] else await _held(context, space, [*ending], plan)
     if (refusal := values_lost(predecessors, after, dropped)) is not None:
         if not request["drop_fields"] and not request["check_only"]:
             raise refusal
@@ -222,13 +222,15 @@ async def find_pending_as_leader(context: AdminContext, request: FindPendingRequ
     return FindPendingResponse(tuple(sorted(found.handlers if found.complete else wanted)))
 
 
-async def _held(context: AdminContext, space: str, fields: list[str], plan: Plan) -> list[str]:
+async def _held(context: AdminContext, space: Space, fields: list[str], plan: Plan) -> list[str]:
     """Return the subset of `fields` that hold a value in any document in the plan, or all of them if a query fails."""
     found: set[str] = set()
     for shard in context.core.router.map.shards:
         if shard.shard != SYSTEM_SHARD and len(found) < len(fields):
             wanted = tuple(name for name in fields if name not in found)
-            request = FindHeldRequest(shard.shard, space, wanted, plan.keys, plan.prefix, plan.percent, shard.end)
+            request = FindHeldRequest(
+                shard.shard, space.name, wanted, plan.keys, plan.prefix, plan.percent, shard.end, space.deployments
+            )
             try:
                 found |= set((await context.leaders.call(FIND_HELD, shard.shard, request)).fields)
             except ClusterError:
@@ -237,12 +239,18 @@ async def _held(context: AdminContext, space: str, fields: list[str], plan: Plan
 
 
 async def find_held_as_leader(context: AdminContext, request: FindHeldRequest) -> FindHeldResponse:
-    """Serve FindHeld, yielding to the event loop between chunks. Raises NotLeader or Unavailable."""
+    """Serve FindHeld, yielding to the event loop between chunks. Raises NotLeader, Unavailable, or like `ProgramCache.get`."""
+    space = context.core.metadata.find_space(request.space)
+    if space is None or space.deployments < (request.deployments or 0):
+        raise Unavailable(f"this node does not know the latest deployment of {request.space} yet", retry_after_ms=200)
     plan = Plan(request.keys, request.prefix, request.percent)
-    search = HeldValues(request.space, frozenset(request.fields), plan, context.core.programs)
+    search = HeldValues(space, frozenset(request.fields), plan, context.core.programs)
     while not search.complete:
         replica = _whole_replica(context.core, request)
         search.take(replica.cache, replica.stored.read(replica.cache.generation, search.after, PIECE_BYTES))
+        await asyncio.sleep(0)
+    while search.has_upgrades:
+        await context.code.run_long(search.check_upgrade)
         await asyncio.sleep(0)
     return FindHeldResponse(tuple(sorted(search.found)))
 

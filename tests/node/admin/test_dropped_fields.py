@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.client import connect
 from cluster.errors import InvalidBundle, Unavailable
@@ -83,6 +84,9 @@ async def test_a_deployment_that_drops_what_documents_hold_needs_a_yes(tmp_path:
         assert await deploy(RENAMED, drop_fields=True) == ["name", "Item.title"]
         assert await deploy(RENAMED) == [], "it is deployed already"
         assert (await client.read("notes", "a")).value["label"] == ""
+        await client.send("notes", "a", "add", {"text": "precious"})
+        await deploy(code(3, "topic", "line", "label", "headline") + "    extra: int = 0\n", **only_empty)
+        assert await deploy(code(4, "name", "title"), check_only=True) == ["topic", "Item.line"], "a has yet to be renamed"
 
 
 @pytest.mark.slow
@@ -152,8 +156,12 @@ async def test_a_node_that_has_not_heard_of_a_split_misses_nothing_in_the_new_sh
         behind: Any = SimpleNamespace(
             core=SimpleNamespace(router=SimpleNamespace(map=before)), leaders=SimpleNamespace(call=call)
         )
-        assert await spaces._held(behind, "notes", ["name"], Plan()) == ["name"]
+        assert await spaces._held(behind, node.core.metadata.space("notes"), ["name"], Plan()) == ["name"]
         with pytest.raises(Unavailable, match="was just split"):
             await spaces._pending_handlers(behind, "notes", frozenset({"remind"}))
         behind.core.router.map = node.core.router.map
         assert await spaces._pending_handlers(behind, "notes", frozenset({"remind"})) == frozenset()
+        known = node.core.metadata.space("notes")
+        assert await spaces._held(behind, known, ["label"], Plan()) == []
+        newer = replace(known, deployments=known.deployments + 1)
+        assert await spaces._held(behind, newer, ["label"], Plan()) == ["label"], "the leader may have missed a rename"
