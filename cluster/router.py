@@ -40,6 +40,11 @@ class Router:
         for split, end, configured, replicas in early.values():
             self.apply_split(split, end, configured, replicas)
 
+    def reset(self, shard_map: ShardMap) -> None:
+        """Switch to the map of a recovery, which may have lost the locally applied splits. The others are learned again."""
+        self.map = shard_map
+        self._early_splits = {}
+
     def apply_split(self, split: Split, end: int, configured: LogIndex, replicas: tuple[Placement, ...] | None = None) -> None:
         """Apply a split locally before the system shard's map reflects it.
 

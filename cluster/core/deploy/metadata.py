@@ -78,7 +78,7 @@ class MetadataSync:
         if self._replicas and (recovery := missed_recovery(self._metadata.current, metadata, self._node, self._barred)):
             self.fenced = why_stopped(self._node, recovery)
             return False
-        peers, held = list(self._peers), self._metadata.current.held_alarms
+        peers, before = list(self._peers), self._metadata.current
         if not self._metadata.absorb(metadata):
             return False
         encoded = self._metadata.encode()
@@ -87,8 +87,11 @@ class MetadataSync:
         self.tell()
         for node in sorted(set(peers).difference(self._peers)):
             self._turn.send_bulk(node, MetadataReply(encoded))  # so that a removed node learns of its removal
-        self._tell_parts(ShardMap(metadata.shard_map) if metadata.shard_map is not None else None)
-        if metadata.held_alarms != held:
+        shard_map = None if metadata.shard_map is None else ShardMap(metadata.shard_map)
+        if shard_map is not None and metadata.recoveries[-1:] != before.recoveries[-1:]:
+            self._router.reset(shard_map)
+        self._tell_parts(shard_map)
+        if metadata.held_alarms != before.held_alarms:
             self._schedule.ready.update(dict.fromkeys(self._replicas))  # their alarms are now due at different times
         return True
 

@@ -32,6 +32,7 @@ FOUND = {
     7830082: "an episode waited for a gap, but had written fewer entries than the log retains",
     7860042: "a plan dated the end of a child by entries that its parent had logged after the split",
     7850111: "a new node waited for a lost response to its request for code, and then became the only survivor",
+    7864675: "a node kept routing to the child of a split that a recovery had lost",
 }
 """The regression seeds, each with the bug that it found."""
 

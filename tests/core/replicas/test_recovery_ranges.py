@@ -57,6 +57,17 @@ def move_child(world: World, leaving: str, joining: str) -> None:
     raise AssertionError("the move does not end")
 
 
+def test_a_survivor_stops_routing_to_the_child_of_a_lost_split() -> None:
+    world, _ = tallies(*KEYS, nodes=3, shards=1, registry=True)
+    world.run(200)
+    router = world.nodes["n1"].core.router
+    router.learn_split(f"{PARENT}:{AT}:{CHILD}:{HASH_SPACE}")  # as from a rejection by the leader
+    assert router.shard_of("tally", KEYS[-1]) == CHILD
+    lose(world, "n2", "n3")
+    recover(world, "n2", "n3")
+    assert router.shard_of("tally", KEYS[-1]) == PARENT
+
+
 def test_a_survivor_from_before_a_split_cedes_the_range_of_a_child_with_a_quorum() -> None:
     world, _ = tallies(*KEYS, nodes=5, shards=1, registry=True)
     world.run(200)
