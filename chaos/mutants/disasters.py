@@ -21,6 +21,7 @@ from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.survivors import Survivors
+from cluster.documents.deploy.version_check import fields_dropped
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.overview import findings, recovery, recovery_messages
@@ -198,6 +199,11 @@ def unlisted_code_expires(patch: Patch) -> None:
 @mutant("an upgrade from a lost deployment drops fields", _in("withdrawn-expiry"), checker="losses")
 def unlisted_code_loses_fields(patch: Patch) -> None:
     patch.set(unlisted_code, "keeps_values", lambda before, after: True)
+
+
+@mutant("an upgrade from a lost deployment resets a field whose type has changed", _in("withdrawn-expiry"), checker="losses")
+def unlisted_code_resets_field(patch: Patch) -> None:
+    patch.set(unlisted_code, "keeps_values", lambda before, after: not fields_dropped(before, after))
 
 
 @mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")

@@ -28,7 +28,7 @@ from cluster.node import retention
 from cluster.node.base_checks import BaseChecks
 from cluster.overview import recovery
 from cluster.raft.lineage import Lineage
-from cluster.restore import catalog, consistency, erased, fallback, gaps, omissions, restore, restore_source, survivors
+from cluster.restore import catalog, consistency, erased, fallback, forks, gaps, omissions, restore, restore_source, survivors
 from cluster.restore.cut import Cut
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
@@ -178,6 +178,37 @@ def erasure_of_renamed_shard_overlooked(patch: Patch) -> None:
 @mutant("an abandoned child brings back what its parent erased", _in("zombie-child-after-erasure"), checker="archives")
 def erasure_by_heir_overlooked(patch: Patch) -> None:
     patch.set(erased, "_erased_by_heirs", lambda *arguments: ())
+
+
+@mutant("`--before-gaps` has no last resort", _in("zombie-child-as-last-resort"), checker="archives")
+def last_resort_omitted(patch: Patch) -> None:
+    patch.set(restore, "salvage", lambda *arguments: None)
+
+
+@mutant("a restore applies an isolation to another timeline", _in("upgrade-isolation-abandoned"), checker="losses")
+def isolation_in_any_line(patch: Patch) -> None:
+    patch.set(restore, "restored_isolations", lambda found, pasts, then, newest: (newest or then).isolated)
+
+
+@mutant("a restore to an earlier time uses only the latest isolations", _in("upgrade-isolation-abandoned"), checker="states")
+def abandoned_isolation_forgotten(patch: Patch) -> None:
+    def latest_only(found: Any, pasts: Any, then: Any, newest: Any) -> Any:
+        return before(found, pasts, newest or then, None)
+
+    before = patch.set(restore, "restored_isolations", latest_only)
+
+
+@mutant("a restore matches isolations by shard ID instead of by log", _in("upgrade-isolation-inherited"), checker="states")
+def isolation_stays_with_shard_id(patch: Patch) -> None:
+    def same_id(found: Any, pasts: Any, then: Any, newest: Any) -> Any:
+        return tuple([each for each in before(found, pasts, then, newest) if each in (newest or then).isolated])
+
+    before = patch.set(restore, "restored_isolations", same_id)
+
+
+@mutant("a restore drops the isolations after a padded fork", _in("upgrade-isolation-after-padding"), checker="states")
+def padded_fork_unmatched(patch: Patch) -> None:
+    patch.set(forks, "_forks", lambda lines, shard, records: [first for first, _ in records])
 
 
 @mutant("a restore insists on the newest base although it is damaged", _in("damaged-newest-bases"), checker="archives")

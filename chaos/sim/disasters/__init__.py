@@ -22,6 +22,7 @@ expiry_episodes.py     episodes in which documents with `delete_after` outlive a
 file_episodes.py       episodes in which no running replica references a large file
 identity_episodes.py   episodes in which the archive does not belong to the running cluster
 isolation_episodes.py  episodes in which a command is isolated after the leader has run it
+upgrade_episodes.py    episodes in which a command is isolated during an upgrade from release 0.3
 line_episodes.py       episodes in which nodes are lost while a timeline is only partly archived
 overlap_episodes.py    episodes in which the archived histories of two shards cover the same hashes
 plan_episodes.py       episodes in which a recovery or restore is planned from incomplete information

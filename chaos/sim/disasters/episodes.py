@@ -24,6 +24,7 @@ from chaos.sim.disasters import (
     range_episodes,
     split_episodes,
     survivor_episodes,
+    upgrade_episodes,
 )
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
 from chaos.sim.disasters.traffic import KEYS
@@ -146,6 +147,11 @@ async def exception_within_entry(stage: Stage) -> None:
 
 _episode(archive=PROMPT)(isolation_episodes.overruled_survivor)
 _episode(archive=PROMPT)(isolation_episodes.split_before_isolation)
+_episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(
+    upgrade_episodes.upgrade_isolation_abandoned
+)
+_episode(archive=PROMPT, quiet=True)(upgrade_episodes.upgrade_isolation_inherited)
+_episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=10_000.0)(upgrade_episodes.upgrade_isolation_after_padding)
 
 
 # -- runaways ----------------------------------------------------------------------------------------------------------------
@@ -694,3 +700,6 @@ _episode(archive=PROMPT, quiet=True)(identity_episodes.unread_foreign_archive)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.restored_node_lost)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True)(overlap_episodes.younger_child_at_same_hash)
 _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(overlap_episodes.zombie_child_after_erasure)
+_episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True, extra_ms=5_000.0)(
+    overlap_episodes.zombie_child_as_last_resort
+)

@@ -22,11 +22,28 @@ PERIOD_S = 30
 READS_MAX = 10
 SOURCE = """
 from datetime import timedelta
-from cluster import Document, anyone
+from cluster import Command, Document, anyone, on
 
 class Room(Document, version={version}{options}):
     gate = anyone
     {fields}
+"""
+RETYPED = """topic: str = ""
+
+    @on.upgrade(since=2)
+    def skip_topic(self, ctx: Command) -> None:
+        pass
+
+    @on.upgrade(since=3)
+    def name_topic(self, ctx: Command) -> None:
+        self.topic = "general"
+"""
+"""A field with a new type. A later hook mentions it, but the hook for version 2 does not convert it."""
+REVERTED = """topic: int = 1
+
+    @on.upgrade(since=4)
+    def number_topic(self, ctx: Command) -> None:
+        self.topic = 1
 """
 
 
@@ -38,7 +55,7 @@ def _room(version: int, *, expires: bool, fields: str = "topic: int = 1") -> byt
 async def withdrawn_expiry(stage: Stage) -> None:
     """A recovery keeps a document but loses the deployment of its code. The next deployment removes `delete_after`.
 
-    That deployment also lacks a field, so the document must wait for the one after it.
+    That deployment also lacks a field, and the second gives that field another type, so the document must wait for the third.
     """
     traffic, survivor = stage.traffic, stage.world.nodes[N1]
     await stage.elect(SYSTEM_SHARD, N2)
@@ -70,7 +87,11 @@ async def withdrawn_expiry(stage: Stage) -> None:
         raise Violation("losses", "a document expired after a deployment had removed its `delete_after`")
     if code != lost:
         raise Violation("losses", "a document lost a field to a deployment that was not checked against its code")
-    suitable = _room(4, expires=False)
+    await traffic.deploy_space(SPACE, _room(4, expires=False, fields=RETYPED))
+    for _ in range(2):  # the first read may only make the leader compile the new code
+        if await code_after(1) != lost:
+            raise Violation("losses", "a document's field was reset by a deployment whose hook does not convert it")
+    suitable = _room(5, expires=False, fields=REVERTED)
     await traffic.deploy_space(SPACE, suitable)
     for _ in range(READS_MAX):
         if await code_after(1) == code_hash(suitable):

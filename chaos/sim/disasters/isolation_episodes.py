@@ -33,7 +33,7 @@ async def overruled_survivor(stage: Stage) -> None:
     await stage.ship()
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3)
-    await _check_isolated(stage, key, number)
+    await check_isolated(stage, key, number)
 
 
 async def split_before_isolation(stage: Stage) -> None:
@@ -47,7 +47,7 @@ async def split_before_isolation(stage: Stage) -> None:
     await stage.housekeep()
     await stage.ship()
     stage.destroy_all()
-    await _check_isolated(stage, key, number)
+    await check_isolated(stage, key, number)
 
 
 async def _run_on_leader_alone(stage: Stage) -> tuple[str, int]:
@@ -60,7 +60,7 @@ async def _run_on_leader_alone(stage: Stage) -> tuple[str, int]:
     return stage.key_in(FIRST), await stage.halt(FIRST, [N2, N3])
 
 
-async def _check_isolated(stage: Stage, key: str, number: int) -> None:
+async def check_isolated(stage: Stage, key: str, number: int) -> None:
     """Let the operator repair the cluster, and check that the document does not include the isolated command."""
     await stage.let_operator_work(lambda: bool(stage.world.machines.existing))
     read = asyncio.ensure_future(stage.traffic.insist(Operation(0, Kind.READ, SPACE, key, CLIENT)))

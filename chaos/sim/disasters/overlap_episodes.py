@@ -383,6 +383,39 @@ async def zombie_child_after_erasure(stage: Stage) -> None:
     stage.resume_uploads(N4)
 
 
+async def zombie_child_as_last_resort(stage: Stage) -> None:
+    """A recovery abandons a child. The parent splits off part of that range in a gap, and the rest after its next base.
+
+    The archived map has none of the children when all nodes are destroyed.
+    """
+    await elect_and_archive(stage, system=N3)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.expect_no_loss()
+    stage.stall_uploads(*[name for name in stage.world.names if name != N2])
+    stage.partition(N1)
+    stage.partition(N4)
+    abandoned = await stage.split(PARENT, MIDDLE)
+    await stage.elect(abandoned, N2)
+    await base_of(stage, abandoned)
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.add_voter(PARENT, N4)
+    await stage.elect(PARENT, N1)
+    unarchived = await stage.split(PARENT, LAST_HASH)
+    await stage.cut_log(PARENT)
+    await stage.let_operator_work(lambda: stage.world.archives.has_gap)
+    stage.restart(N1)  # drops the stalled uploads, which still have the whole range
+    for shard, name in ((SYSTEM_SHARD, N4), (unarchived, N4), (PARENT, N1)):
+        await stage.elect(shard, name)
+    stage.resume_uploads(N1)
+    await until(lambda: any(each.name.line for each in _bases(stage, PARENT)))
+    stage.stall_uploads(N1, prefix=BASES)
+    await stage.split(PARENT, MIDDLE)
+    await stage.ship()
+    stage.destroy_all()
+
+
 def _bases(stage: Stage, shard: ShardId) -> list[Base]:
     catalog = read_catalog(stage.world.stores.archive_of(stage.world.machines.cluster))
     return [base for line in catalog.lines.of(shard).values() for base in line.bases]

@@ -228,6 +228,12 @@ async def padded_log(stage: Stage) -> None:
 
     All nodes are destroyed before the new timeline has a base.
     """
+    await recover_with_padding(stage)
+    await _destroy_before_base(stage)
+
+
+async def recover_with_padding(stage: Stage) -> None:
+    """Recover the first shard from N1, whose log ends before its newest checkpoint. Its uploads remain stalled."""
     await stage.elect(FIRST, N1)
     await stage.write()
     await stage.complete_archive()
@@ -237,7 +243,6 @@ async def padded_log(stage: Stage) -> None:
     stage.destroy(N2, N3)
     await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
     await stage.try_recovery(N2, N3)
-    await _destroy_before_base(stage)
 
 
 async def cut_before_fork(stage: Stage) -> None:
