@@ -409,7 +409,9 @@ async def zombie_child_as_last_resort(stage: Stage) -> None:
     for shard, name in ((SYSTEM_SHARD, N4), (unarchived, N4), (PARENT, N1)):
         await stage.elect(shard, name)
     stage.resume_uploads(N1)
-    await until(lambda: any(each.name.line for each in _bases(stage, PARENT)))
+    while not any(each.name.line for each in _bases(stage, PARENT)):
+        await stage.ship()
+        await stage.elect(PARENT, N1)  # it may lose the leadership again, and no other node uploads
     stage.stall_uploads(N1, prefix=BASES)
     await stage.split(PARENT, MIDDLE)
     await stage.ship()
