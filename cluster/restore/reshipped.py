@@ -73,10 +73,14 @@ def continues(line: LogLineage, earlier: LogLineage, last: LogIndex) -> bool:
 
 
 def _supersedes(other: LogLineage, stranded: LogLineage, first: int) -> bool:
-    """Whether another timeline began before a stranded one, or has its own log from index `first` through its fork."""
+    """Whether another timeline began before a stranded one, or repeats or contradicts its entries from index `first` on."""
     if other.lineage.line < stranded.lineage.line:
         return other.has_begun
-    return any(chain[0].first <= first and other.lineage.fork <= chain[-1].last for chain in other.chains())
+    fork = other.lineage.fork
+    shared = LogIndex(fork - 1)
+    if fork <= stranded.logged and (fork <= first or other.term_of(shared) == stranded.term_of(shared)):
+        return False  # that recovery abandoned the entries from its fork on, but a restore to an earlier time needs them
+    return any(chain[0].first <= first and fork <= chain[-1].last for chain in other.chains())
 
 
 def _end_of(lines: LogLineages, divisions: Divisions, shard: ShardId, lineage: Lineage) -> tuple[LogIndex, Term | None] | None:

@@ -168,6 +168,16 @@ def test_a_stranded_line_fills_the_gap_of_a_sibling_only_if_the_terms_match(term
     assert (1 in bucket.catalog().pasts()[0]) == is_filled
 
 
+@pytest.mark.parametrize(("fork", "term", "last"), [(10, 1, 24), (21, 1, 24), (23, 1, 24), (23, 2, 20), (25, 1, 20)])
+def test_a_stranded_line_keeps_the_entries_that_a_later_recovery_abandoned(fork: int, term: int, last: int) -> None:
+    bucket = Bucket()
+    log(bucket, 1, 20)
+    log(bucket, 5, 24, UNFORKED.forked(30, FIRST))
+    log(bucket, 1, 28, UNFORKED.forked(fork, SECOND), term=term)
+    assert bucket.catalog().lines[1, 0].logged == last
+    assert path(bucket.past(1)) == [(1, SECOND, 1, 28)]
+
+
 def test_entries_that_a_child_has_from_its_parent_are_no_history_of_its_own() -> None:
     bucket = Bucket()
     log(bucket, 1, 20)

@@ -33,6 +33,7 @@ FOUND = {
     7860042: "a plan dated the end of a child by entries that its parent had logged after the split",
     7850111: "a new node waited for a lost response to its request for code, and then became the only survivor",
     7864675: "a node kept routing to the child of a split that a recovery had lost",
+    7866616: "a second recovery hid the entries that only the source of the first had archived",
 }
 """The regression seeds, each with the bug that it found."""
 
