@@ -275,7 +275,7 @@ class RestoreSource(NamedTuple):
 
     @property
     def time_ms(self) -> int:
-        """The time of the newest entry or of the base, or 0. It is too late if the source ends within a log object."""
+        """The time of the newest entry or of the base, or 0. If the source ends within a log object, an upper bound."""
         return max([each.time_ms for each in self.entries] + [0 if self.base is None else self.base.end.now_ms])
 
     def segment_at(self, index: int) -> LogSegment | None:

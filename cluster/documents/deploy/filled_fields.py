@@ -70,9 +70,8 @@ def _fields(declaration: Declaration) -> Iterator[tuple[str, str | None]]:
 
 def _named_by(hook: Callable[..., Any], program: DocumentProgram) -> set[str] | None:
     """Return the attributes and classes that a hook names, or None if it may call the author's other code."""
-    if (
-        hook.__closure__ or hook.__defaults__ or hook.__kwdefaults__ or _imports(hook.__code__)
-    ):  # a WebAssembly hook is a closure
+    # A WebAssembly hook is a closure.
+    if hook.__closure__ or hook.__defaults__ or hook.__kwdefaults__ or _imports(hook.__code__):
         return None
     document = program.declaration.cls
     package = document.__module__.partition(".")[0]
