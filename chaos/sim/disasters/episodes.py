@@ -248,6 +248,7 @@ async def lost_code(stage: Stage) -> None:
     stage.stall_uploads(N2)
     await stage.traffic.deploy()
     await stage.write(times=2)
+    await stage.elect(FIRST, N3)  # a leader that waits for code yields to a follower that has it
     stage.expect_no_loss()
     await stage.ship()
     stage.destroy(N2, N3)
