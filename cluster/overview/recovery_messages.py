@@ -35,6 +35,7 @@ Fields = dict[str, Any]
 def survey_of(answer: Any) -> Survey:
     """Convert a response of AdminService.SurveyReplicas to a `Survey`."""
     told = answer.ceilings
+    ceilings = Ceilings(ReplicaId(told.replica_id), Term(told.term), told.version, told.next_shard_id)
     return Survey(
         NodeId(answer.node_id),
         _names(answer.heard),
@@ -46,7 +47,7 @@ def survey_of(answer: Any) -> Survey:
         _names(answer.removed),
         LogIndex(answer.recorded),
         tuple([ShardStart(ShardId(each.shard_id), each.start, each.reported) for each in answer.starts]),
-        Ceilings(ReplicaId(told.replica_id), Term(told.term), told.version) if answer.HasField("ceilings") else None,
+        ceilings if answer.HasField("ceilings") else None,
         _names(answer.peers),
         tuple([_continuation(each) for each in answer.agreed]),
         tuple([_replica(each) for each in answer.other_copies]),

@@ -82,11 +82,9 @@ def plan_recovery(
         if sources.has_quorum(shard) and not lost <= begun:  # otherwise this recovery may have restored the quorum
             raise QuorumStands(f"shard {shard} has a majority of its voters: {', '.join(sources.replicas(shard))}", shard=shard)
     system, unrecorded = _plan_system(sources, survivors, only)
-    highest = max(sources.shard_ids, default=SYSTEM_SHARD)
-    # Every recovery of the system shard fences at least one more node, so no two of them choose the same IDs.
-    block = max(highest // SHARD_IDS_SKIPPED + 1, len(lost | begun)) * SHARD_IDS_SKIPPED
-    next_shard = block if (system or unrecorded) and sources.ceilings is not None else 0
-    ranged = plan_ranges(sources, ShardId(next_shard or highest + 1), only and only | continued, adopts=True)
+    skips_ids = bool(system or unrecorded) and sources.ceilings is not None
+    next_shard = _next_block(sources, survivors, lost | begun) if skips_ids else 0
+    ranged = plan_ranges(sources, ShardId(next_shard or sources.next_shard), only and only | continued, adopts=True)
     if system or ranged or unrecorded:
         _check_all_answer(survivors, lost, begun, ranged[0].shard if ranged else SYSTEM_SHARD)
     if not lost:
@@ -128,7 +126,17 @@ def plan_without_survivors(starts: Mapping[ShardId, int], archived: Sequence[Arc
     nobody, unused = frozenset[NodeId](), Ceilings(ReplicaId(0), Term(0), 0)
     blank = Survey(NodeId(""), nobody, nobody, nobody, (), 0, {}, nobody, NOWHERE, known, unused)
     sources = Sources([blank], nobody, archived)
-    return plan_ranges(sources, ShardId(max(sources.shard_ids) + 1), frozenset(), adopts=False)
+    return plan_ranges(sources, sources.next_shard, frozenset(), adopts=False)
+
+
+def _next_block(sources: Sources, survivors: Sequence[Survey], fenced: frozenset[NodeId]) -> int:
+    """Return the first shard ID after a recovery of the system shard.
+
+    The survivors may have missed the record of an earlier recovery, but each recovery fences at least one more node. Skipping
+    one block for each fenced node whose removal is not recorded therefore passes the blocks of all such recoveries.
+    """
+    unrecorded = fenced.difference(*[survey.removed for survey in survivors])
+    return (sources.next_shard // SHARD_IDS_SKIPPED + max(1, len(unrecorded))) * SHARD_IDS_SKIPPED
 
 
 def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tuple[ShardId, ...]:

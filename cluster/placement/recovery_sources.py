@@ -130,9 +130,10 @@ class Sources:
         return self._replicas.keys()
 
     @property
-    def shard_ids(self) -> set[ShardId]:
-        """All shard IDs that are known to have been allocated."""
-        return {*self.holders, *self.starts, *self._replicas, *self.archived}
+    def next_shard(self) -> ShardId:
+        """The lowest ID above those that are known to have been allocated, or that a recovery has skipped."""
+        highest = max([*self.holders, *self.starts, *self._replicas, *self.archived], default=0)
+        return ShardId(max(highest + 1, self.ceilings.next_shard if self.ceilings else 0))
 
     def replicas(self, shard: ShardId) -> Mapping[NodeId, SurvivingReplica]:
         """The surviving replicas of a shard."""
@@ -487,4 +488,9 @@ def _highest(ceilings: Sequence[Ceilings | None]) -> Ceilings | None:
     known = [each for each in ceilings if each is not None]
     if len(known) < len(ceilings):
         return None
-    return Ceilings(max(each.replica for each in known), max(each.term for each in known), max(each.version for each in known))
+    return Ceilings(
+        max(each.replica for each in known),
+        max(each.term for each in known),
+        max(each.version for each in known),
+        max(each.next_shard for each in known),
+    )

@@ -266,11 +266,14 @@ class Ceilings:
     """The highest replica ID, term and metadata version that a node has seen. A quorum recovery assigns only higher ones.
 
     The values cover all shards, including shards that the node no longer hosts.
+
+    next_shard: the lower bound for new shard IDs that the last recorded recovery of the system shard has set, or 0.
     """
 
     replica: ReplicaId
     term: Term
     version: int
+    next_shard: int = 0
 
 
 @dataclass(frozen=True, slots=True)

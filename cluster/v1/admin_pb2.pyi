@@ -6248,22 +6248,26 @@ class Ceilings(_message.Message):
     REPLICA_ID_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
+    NEXT_SHARD_ID_FIELD_NUMBER: _builtins.int
     replica_id: _builtins.int
     """The highest replica ID."""
     term: _builtins.int
     """The highest Raft term."""
     version: _builtins.int
     """The highest version of the cluster metadata."""
+    next_shard_id: _builtins.int
+    """The lower bound for new shard IDs that the last recorded recovery of shard 0 has set, or 0."""
     def __init__(
         self,
         *,
         replica_id: _builtins.int = ...,
         term: _builtins.int = ...,
         version: _builtins.int = ...,
+        next_shard_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["replica_id", b"replica_id", "term", b"term", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_shard_id", b"next_shard_id", "replica_id", b"replica_id", "term", b"term", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

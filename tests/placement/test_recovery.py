@@ -202,3 +202,19 @@ def test_a_recovery_is_not_done_while_a_child_that_the_map_has_lost_waits_for_it
         plan(splits=splits)
     assert plan().done
     assert plan(splits=splits, halted_at=1).done  # waiting would not end the halt
+
+
+@pytest.mark.parametrize("second_is_recorded", [True, False])
+def test_nodes_that_joined_after_a_recovery_never_reuse_its_shard_ids(second_is_recorded):
+    def recover(lost, fenced, removed, next_shard):
+        plain = survey(CURRENT[0], [{1: (0, HASH_SPACE)}], 0, 0, [1], (CURRENT[0], *lost))
+        replicas = tuple(replace(each, voters=(CURRENT[0], *lost)) for each in plain.replicas)
+        known = replace(plain, replicas=replicas, holders=dict.fromkeys((0, 1), lost), known=frozenset(lost))
+        ceilings = replace(plain.ceilings, next_shard=next_shard)
+        known = replace(known, barred=frozenset(fenced), removed=frozenset(removed), ceilings=ceilings)
+        return plan_recovery([known], frozenset(lost)).next_shard
+
+    first = recover(LOST, (), (), 0)
+    second = recover(("a", "b"), (), LOST, first)
+    recorded = ((*LOST, "a", "b"), second) if second_is_recorded else (LOST, first)
+    assert 0 < first < second < recover(("c",), ("a", "b"), *recorded)

@@ -150,7 +150,8 @@ class QuorumRecovery:
         ids = [self._router.map.state.next_replica - 1, *[each.highest for each in records]]
         ids += [highest_of(raft.configuration) for raft in rafts]
         terms = [each.term for each in records] + [raft.term for raft in rafts]
-        return Ceilings(ReplicaId(max(ids)), max(terms, default=Term(0)), self._metadata.current.version)
+        metadata = self._metadata.current
+        return Ceilings(ReplicaId(max(ids)), max(terms, default=Term(0)), metadata.version, metadata.next_shard)
 
     def _starts(self) -> tuple[ShardStart, ...]:
         decided = self._metadata.current.shard_map

@@ -43,7 +43,12 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "shards": [{"shard_id": shard, "node_ids": nodes} for shard, nodes in survey.holders.items()],
         "recorded": survey.recorded,
         "starts": [{"shard_id": each.shard, "start": each.start, "reported": each.reported} for each in survey.starts],
-        "ceilings": {"replica_id": ceilings.replica, "term": ceilings.term, "version": ceilings.version},
+        "ceilings": {
+            "replica_id": ceilings.replica,
+            "term": ceilings.term,
+            "version": ceilings.version,
+            "next_shard_id": ceilings.next_shard,
+        },
         "peers": sorted(survey.peers | (listed - {survey.node})),
         "agreed": [_continuation_row(each) for each in survey.agreed],
         "other_copies": [_replica_row(replica) for replica in survey.other_copies],

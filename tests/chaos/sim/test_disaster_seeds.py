@@ -34,6 +34,8 @@ FOUND = {
     7850111: "a new node waited for a lost response to its request for code, and then became the only survivor",
     7864675: "a node kept routing to the child of a split that a recovery had lost",
     7866616: "a second recovery hid the entries that only the source of the first had archived",
+    7867082: "an episode expected uploads from a node that had yielded its leadership while it waited for code",
+    7867091: "a survivor that had joined after one recovery chose shard IDs that were not above those of that recovery",
 }
 """The regression seeds, each with the bug that it found."""
 
