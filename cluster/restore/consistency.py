@@ -24,7 +24,7 @@ from cluster.restore.cut import Cut, Log, newest_cut
 from cluster.restore.erased import last_history_erasure
 from cluster.restore.layout import Layout
 from cluster.restore.orphans import Forks, orphans_of, recorded_forks
-from cluster.restore.restore_source import LogSegment, RestoreSource, Trail, entries_after, trail_of
+from cluster.restore.restore_source import LogSegment, RestoreSource, SourceMissing, Trail, entries_after, trail_of
 from cluster.session.operations import Cause
 from cluster.shard.model.causes import UNKNOWN, causes_in
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -139,9 +139,7 @@ def _narrowed(archive: Archive, catalog: Catalog, arrange: Arrange, layout: Layo
             for shard, end in lowered.items():
                 catalog.cuts |= catalog.cuts_to_end(layout.sources[shard].shard, layout.pasts[shard].lineage, end)
             if catalog.cuts == before:
-                raise ArchiveDamaged(
-                    f"shard {min(lowered)} cannot be restored to an earlier entry", object=f"shard {min(lowered)}"
-                )
+                raise SourceMissing.of(min(lowered), f"shard {min(lowered)} cannot be restored to an earlier entry")
         layout = arrange(undone)
 
 

@@ -20,7 +20,7 @@ from cluster.restore.catalog import Catalog
 from cluster.restore.layout import choose_sources, starts_of
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
-from cluster.restore.restore_source import Base, Cuts, RestoreSource, earlier_pasts, older_pasts, past_of
+from cluster.restore.restore_source import Base, Cuts, RestoreSource, SourceMissing, earlier_pasts, older_pasts, past_of
 from cluster.restore.sources import ArchivedRanges
 
 
@@ -79,7 +79,7 @@ def refuse_gaps(catalog: Catalog, system: SystemDocument) -> None:
         if past.base and past.base.name.shard == shard
     }
     for shard in sorted(based.keys() & starts_of(catalog, system.metadata, based | newest).keys()):
-        raise ArchiveDamaged(missing[shard], object=f"shard {shard}")
+        raise SourceMissing.of(shard, missing[shard])
 
 
 def end_ranges_before_gaps(catalog: Catalog, system: SystemDocument, *, latest: bool) -> None:

@@ -28,7 +28,7 @@ from cluster.raft.lineage import UNFORKED
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps, has_taken_over
-from cluster.restore.restore_source import RestoreSource, lineage_at, older_pasts, past_of
+from cluster.restore.restore_source import RestoreSource, SourceMissing, lineage_at, older_pasts, past_of
 from cluster.restore.sources import ArchivedRanges
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.map import MapState, Shard
@@ -69,7 +69,7 @@ def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId
     for each in ranges:
         if each.archived is None:
             why = missing.get(each.shard, f"the archive has no source for the hashes {each.start:08x}-{each.end - 1:08x}")
-            raise ArchiveDamaged(why, object=f"shard {each.shard}")
+            raise SourceMissing.of(each.shard, why)
         left = sources[shards[-1].shard] if shards else None
         if left is not None and left.shard == each.archived.shard and (left == each.archived or not latest):
             shards[-1] = replace(shards[-1], end=each.end)

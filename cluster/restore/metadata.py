@@ -19,7 +19,7 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
 from cluster.raft.lineage import LINES_PROTOCOL_VERSION, Lineage
 from cluster.restore.catalog import Archive, Catalog, sound
 from cluster.restore.forks import forks_by_shard
-from cluster.restore.restore_source import NO_CUTS, RestoreSource, lineage_at
+from cluster.restore.restore_source import NO_CUTS, RestoreSource, SourceMissing, lineage_at
 from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import EVERYTHING_HELD, ClusterMetadata, Isolated
@@ -146,7 +146,7 @@ def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
             engine.write(turn.take().batch)
     found.time_ms = max(applier.now_ms, past.base.end.now_ms if past.base is not None else 0)
     if found.metadata.shard_map is None:
-        raise ArchiveDamaged("the archive ends before the cluster had a shard map", object=f"shard {SYSTEM_SHARD}")
+        raise SourceMissing.of(SYSTEM_SHARD, "the archive ends before the cluster had a shard map")
     return found
 
 

@@ -51,7 +51,7 @@ from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, r
 from cluster.restore.newest import newest_sources, update_gaps, with_newest
 from cluster.restore.omissions import audited, early_ends
 from cluster.restore.orphans import recorded_forks
-from cluster.restore.restore_source import LogSegment, RestoreSource, entries_after, older_pasts, past_of
+from cluster.restore.restore_source import LogSegment, RestoreSource, SourceMissing, entries_after, older_pasts, past_of
 from cluster.restore.salvage import salvage
 from cluster.restore.stubs import Stub
 from cluster.restore.unreadable import Unreadable, hidden_from_restore
@@ -219,7 +219,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
         end_system_before_gap(catalog)
     pasts, missing = catalog.pasts()
     if SYSTEM_SHARD not in pasts:
-        raise ArchiveDamaged(missing.get(SYSTEM_SHARD, "the archive is empty"), object=f"shard {SYSTEM_SHARD}")
+        raise SourceMissing.of(SYSTEM_SHARD, missing.get(SYSTEM_SHARD, "the archive is empty"))
     system = replay_metadata(archive, pasts[SYSTEM_SHARD])
     cuts, gaps = dict(catalog.cuts), dict(catalog.before_gaps)
     try:
@@ -227,7 +227,7 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     except ArchiveDamaged as error:
         catalog.cuts, catalog.before_gaps, catalog.before_splits = cuts, gaps, []
         catalog.reinstate()
-        lacks_source = error.details.get("object", "").startswith("shard ")  # otherwise an object has just become unreadable
+        lacks_source = isinstance(error, SourceMissing)  # otherwise an object has just become unreadable
         if not (before_gaps and lacks_source) or (layout := salvage(archive, catalog, system)) is None:
             raise
         ending, fullest = end_salvaged(layout, error.message), layout

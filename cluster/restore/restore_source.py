@@ -39,6 +39,16 @@ Cuts = Mapping[tuple[ShardId, int], LogIndex]
 NO_CUTS: Cuts = MappingProxyType({})
 
 
+class SourceMissing(ArchiveDamaged):
+    """The catalog has no complete source for a shard. Unlike a failed read, this depends on the cuts and the layout."""
+
+    reason = ArchiveDamaged.reason
+
+    @classmethod
+    def of(cls, shard: ShardId, why: str) -> SourceMissing:
+        return cls(why, object=f"shard {shard}")
+
+
 class Base(NamedTuple):
     """A complete base backup of one shard: its name and its decoded manifest (the object named `end`)."""
 
@@ -445,7 +455,7 @@ def _end_of(lines: LogLineages, divisions: Divisions, shard: ShardId, cuts: Cuts
     if lineage is None:
         known = any(each.born is not None for each in divisions.get(shard, ()))
         why = f"shard {shard} had not been split off yet" if known else f"the archive has no data for shard {shard}"
-        raise ArchiveDamaged(why, object=f"shard {shard}")
+        raise SourceMissing.of(shard, why)
     if (shard, lineage.line) not in lines:
         return lineage, origins(divisions, shard, lineage)[0].at
     return lineage, cuts.get((shard, lineage.line))
@@ -477,7 +487,7 @@ def _walk_back(
         if begins == 1:
             return
         if begins is None:
-            raise ArchiveDamaged(f"the archive has no usable data for shard {shard}", object=f"shard {shard}")
+            raise SourceMissing.of(shard, f"the archive has no usable data for shard {shard}")
         until = LogIndex(begins - 1)
         # A child that a recovery loaded from its parent's restore source ships entries from before the split again.
         division = next((each for each in origins(divisions, owner, lineage) if each.at >= until), None)
@@ -487,7 +497,7 @@ def _walk_back(
             lineage = lineage.parent
         else:
             yield [], [each for each in sorted(passed) if _is_shared(lines, history, walked, each)]
-            raise ArchiveDamaged(f"shard {shard} is missing {_missing(line, until)}", object=f"shard {shard}")
+            raise SourceMissing.of(shard, f"shard {shard} is missing {_missing(line, until)}")
 
 
 def _is_shared(lines: LogLineages, history: Lineage, entries: Iterable[LogSegment], base: Base) -> bool:
