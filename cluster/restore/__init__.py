@@ -13,7 +13,8 @@ overlaps         decides which shard owns the hashes that sources of different t
 layout           chooses the shards of a restored cluster, using the recovery planner
 gaps             ends shards before the gaps in their archived logs
 newest           gives shards their newest sources back after such a fallback, for `--latest`
-salvage          the last resort if that leaves a range without a source
+stale            finds a newer source for a recovered shard's stale copy of a range, for `--latest`
+salvage          the last resort if the planner leaves a range without a source
 cut              computes the newest consistent cut through the logs of all shards
 orphans          handles shards whose split is missing from the archive
 consistency      ends a restore at the consistent cut, and reports the omitted entries

@@ -27,6 +27,7 @@ from cluster.restore.layout import Layout, map_of, starts_of
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.restore_source import RestoreSource
 from cluster.restore.sources import ArchivedRanges
+from cluster.restore.stale import StaleCopies
 from cluster.shardmap.hashing import HASH_SPACE
 
 
@@ -59,8 +60,13 @@ def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: boo
     return found
 
 
-def with_newest(catalog: Catalog, system: SystemDocument, layout: Layout, newest: Sequence[Newest]) -> Layout:
-    """Return a layout in which these sources replace older ones. The rest of a range becomes a shard of its own."""
+def with_newest(
+    catalog: Catalog, system: SystemDocument, layout: Layout, newest: Sequence[Newest], stale: StaleCopies
+) -> Layout:
+    """Return a layout in which newer sources replace fallbacks and stale copies. Raises ArchiveDamaged.
+
+    The rest of a range becomes a shard of its own.
+    """
     decided = system.metadata.shard_map
     assert decided is not None, "the layout is derived from it"
     mapped = {each.start: each.shard for each in decided.shards} | {each.history.start: each.history.shard for each in newest}
@@ -84,6 +90,16 @@ def with_newest(catalog: Catalog, system: SystemDocument, layout: Layout, newest
                         divide(place, end)
                     pasts[owner.shard], sources[owner.shard] = past, history
             place += 1
+    for start, end in pairwise(sorted({*mapped, *[each.end for each in newest], *[each.end for each in shards]})):
+        place = bisect_right(shards, start, key=lambda each: each.start) - 1
+        owner = shards[place]
+        if found := stale.replacement(sources[owner.shard], pasts[owner.shard], start, end):
+            if end < owner.end:
+                divide(place, end)
+            if owner.start < start:
+                divide(place, start)
+                owner = shards[place + 1]
+            sources[owner.shard], pasts[owner.shard] = found
     return Layout(map_of(decided, shards), pasts, sources)
 
 

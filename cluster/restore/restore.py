@@ -53,6 +53,7 @@ from cluster.restore.omissions import audited, early_ends
 from cluster.restore.orphans import recorded_forks
 from cluster.restore.restore_source import LogSegment, RestoreSource, SourceMissing, entries_after, older_pasts, past_of
 from cluster.restore.salvage import salvage
+from cluster.restore.stale import StaleCopies
 from cluster.restore.stubs import Stub
 from cluster.restore.unreadable import Unreadable, hidden_from_restore
 from cluster.shard.apply.shelving import whole_record
@@ -257,6 +258,7 @@ def _regular_ending(
 ) -> tuple[Ending, Layout]:
     """Return where the shards that are believed to exist end, and their layout with `latest`. Raises ArchiveDamaged."""
     sources = newest_sources(catalog, system, before_gaps=before_gaps)
+    stale = StaleCopies(archive, catalog, system)
     if before_gaps or not catalog.problems:  # otherwise repairing an object may close the gap
         end_before_lone_bases(catalog, system)
     if before_gaps:
@@ -266,7 +268,7 @@ def _regular_ending(
     superseded = superseded_shards(archive, catalog, system)
     sources = [each for each in sources if each.history.shard not in superseded]
     arranged = partial(arrange, catalog, system, superseded)
-    fullest = with_newest(catalog, system, arranged(latest=True), sources)
+    fullest = with_newest(catalog, system, arranged(latest=True), sources, stale)
     if not latest:
         return end_at_cut(archive, catalog, arranged, system.metadata), fullest
     update_gaps(catalog, fullest, sources)

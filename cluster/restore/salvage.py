@@ -22,7 +22,7 @@ from cluster.restore.layout import Layout, map_of
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
 from cluster.restore.ownership import ProvenRanges
-from cluster.restore.restore_source import RestoreSource, complete_pasts, origins
+from cluster.restore.restore_source import RestoreSource
 from cluster.restore.sources import ArchivedRanges
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import Shard
@@ -52,7 +52,8 @@ def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> Layou
 
     The cuts of the catalog must reflect only the target time. Raises ArchiveDamaged.
     """
-    chosen = _newest_by_start(list(_candidates(archive, ProvenRanges(catalog), dict(_sources(catalog, system)))))
+    sources = dict(ArchivedRanges(catalog, system.ranges).complete(catalog.cuts))
+    chosen = _newest_by_start(list(_candidates(archive, ProvenRanges(catalog), sources)))
     if chosen is None:
         return None
     decided, newest = system.metadata.shard_map, catalog.pasts()[0]
@@ -68,17 +69,6 @@ def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> Layou
         if shard not in newest or newest[shard].place != places[shard] or each.line < highest_line:
             catalog.before_gaps[shard] = restored_ms_at(archive, each.past, each.last)
     return Layout(map_of(decided, shards), pasts, sources, places)
-
-
-def _sources(catalog: Catalog, system: SystemDocument) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
-    """Yield the complete sources of all shards. An ID can have different ranges in different timelines."""
-    ranges = ArchivedRanges(catalog, system.ranges)
-    for shard, past in complete_pasts(catalog.lines, catalog.divisions, catalog.cuts, catalog.at_ms):
-        start = next((each.split.at for each in origins(catalog.divisions, shard, past.lineage)), None)
-        if past.base is not None and past.base.name.shard == shard:
-            start = past.base.end.start
-        if shard != SYSTEM_SHARD and (history := ranges.history(shard, past, start)) is not None:
-            yield history, past
 
 
 def _candidates(archive: Archive, proven: ProvenRanges, sources: dict[ArchivedHistory, RestoreSource]) -> Iterator[_Candidate]:

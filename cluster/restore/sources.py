@@ -12,7 +12,7 @@ from dataclasses import replace
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
 from cluster.placement.surveys import ArchivedHistory, DocumentEntry, LoggedSplit, UnsafeIsolation
 from cluster.restore.catalog import Catalog
-from cluster.restore.restore_source import Division, LogSegment, RestoreSource, earlier_pasts
+from cluster.restore.restore_source import Cuts, Division, LogSegment, RestoreSource, complete_pasts, earlier_pasts, origins
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 
 NEVER = LogIndex(1 << 62)
@@ -102,6 +102,16 @@ class ArchivedRanges:
             history = self.history(shard, past)
             if history is not None and history not in seen:
                 seen.add(history)
+                yield history, past
+
+    def complete(self, cuts: Cuts) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
+        """Yield the complete sources of all shards within the cuts. An ID can have different ranges in different timelines."""
+        catalog = self._catalog
+        for shard, past in complete_pasts(catalog.lines, catalog.divisions, cuts, catalog.at_ms):
+            start = next((each.split.at for each in origins(catalog.divisions, shard, past.lineage)), None)
+            if past.base is not None and past.base.name.shard == shard:
+                start = past.base.end.start
+            if shard != SYSTEM_SHARD and (history := self.history(shard, past, start)) is not None:
                 yield history, past
 
 

@@ -34,6 +34,7 @@ FOUND = {
     7871067: "the audit skipped a shard with a gap, although the gap was dated after the omitted commands",
     7871109: "a child that survived the loss of its split counted as abandoned, which left its range without a source",
     7871120: "the checker missed a gap that a leader had reported until it lost its quorum",
+    7873059: "`--latest` preferred a recovered shard's stale copy of a range to the longer log from which it had forked",
 }
 """The regression seeds, each with the bug that it found."""
 

@@ -1,0 +1,58 @@
+"""Tests which source `--latest` chooses for a child that has archived nothing, if its parent was recovered."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.archive.names import BASES
+from cluster.shardmap.hashing import key_hash
+from tests.core.moving import move
+from tests.core.recoveries import recover
+from tests.core.replicas.test_quorum_recovery import lose as lose_nodes
+from tests.core.replicas.test_recovery_ranges import CHILD, PARENT
+from tests.restore.test_divided_histories import HIGH, LOW, Cluster, _one_release_and_no_old_nodes  # noqa: F401
+from tests.restore.test_restore import forget_bases
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("has_narrow_base", [False, True])
+def test_a_stale_copy_does_not_replace_the_log_from_which_it_forked(*, has_narrow_base: bool) -> None:
+    cluster = Cluster(nodes=4)
+    world, store = cluster.world, cluster.store
+    move(world, "n1", "n4")
+    cluster.erase(HIGH)
+    before = cluster.last()
+    cluster.add(8, HIGH)
+    at_ms, delayed = world.wall_ms, dict(store.objects)
+    cluster.split()
+    lose_nodes(world, "n2", "n3", "n4")
+    cluster.lose_after(PARENT, before)
+    store.refuses = lambda name: not has_narrow_base and name.startswith(f"{BASES}{PARENT:05d}")
+    recover(world, "n2", "n3", "n4", store=store)
+    cluster.add(9, LOW, at="n1")
+    store.run(2_000)
+    store.objects |= delayed
+    forget_bases(store, CHILD)
+    cluster.drop(lambda part: part.shard == CHILD)
+    assert cluster.restored(latest=True, before_gaps=True) == [[7, 9], [7, 8]]
+    assert cluster.plan(latest=True, before_gaps=True).catalog.before_gaps[CHILD] <= at_ms
+
+
+@pytest.mark.parametrize(("proof", "numbers"), [("command", [7, 9]), ("split", [7])])
+def test_abandoned_commands_stay_out_of_a_range_that_the_recovered_shard_has_owned(proof: str, numbers: list[int]) -> None:
+    cluster = Cluster()
+    cluster.isolate("n2")
+    cluster.add(8, HIGH, at="n1")
+    lose_nodes(cluster.world, "n1", "n3")
+    cluster.store.refuses = lambda name: name.startswith(BASES)
+    recover(cluster.world, "n1", "n3", dated=True)
+    cluster.store.run(2_000)
+    if proof == "command":
+        cluster.add(9, HIGH)
+    else:
+        cluster.split(at=key_hash("tally", HIGH) + 1)
+    last = cluster.plan().pasts[PARENT].last
+    cluster.split()
+    cluster.drop(lambda part: part.shard >= PARENT and part.line and part.last > last)
+    assert cluster.restored(latest=True, before_gaps=True) == [[7], numbers]
