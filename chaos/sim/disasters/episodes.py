@@ -238,6 +238,33 @@ async def lost_split(stage: Stage) -> None:
     await stage.split(FIRST, HASH_SPACE // 4)
 
 
+@_episode(nodes=4, quiet=True, replication_factor=4, extra_ms=15_000.0)
+async def zombie_shard_id(stage: Stage) -> None:
+    """A split follows each of three recoveries. No source has the earlier records, but the second has the first child."""
+    for shard in (SYSTEM_SHARD, FIRST):
+        await stage.elect(shard, N4)
+        await stage.demote_followers(shard)
+    for name in (N3, N2):  # so that N1 has the longest logs, and N3 the shortest
+        stage.partition(name)
+        stage.ignore_metadata(name)
+        for shard in (SYSTEM_SHARD, FIRST):
+            stage.ignore_invitations(name, shard)
+        await stage.write()
+        await stage.traffic.retry_upgrades()
+        await stage.housekeep()
+    stage.destroy(N4)
+    await stage.try_recovery(N4)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.add_voter(child, N2)
+    await stage.elect(child, N2)
+    await stage.demote_followers(child)
+    for lost, source, at in ((N1, N2, HASH_SPACE // 4), (N2, N3, HASH_SPACE // 8)):
+        stage.destroy(lost)
+        stage.restart(source)
+        await stage.try_recovery(lost)
+        await stage.split(FIRST, at)
+
+
 @_episode(archive=PROMPT)
 async def lost_code(stage: Stage) -> None:
     """The archive has commands and their code, but not the entry that deployed the code. The survivor has none of these."""
@@ -704,3 +731,4 @@ _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(overlap
 _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True, extra_ms=5_000.0)(
     overlap_episodes.zombie_child_as_last_resort
 )
+_episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.zombie_range_after_erasure)

@@ -418,6 +418,19 @@ async def zombie_child_as_last_resort(stage: Stage) -> None:
     stage.destroy_all()
 
 
+async def zombie_range_after_erasure(stage: Stage) -> None:
+    """A living child erases a history before it has a base. Only its recovered parent's stale range can restore that child."""
+    world = stage.world
+    await _load_parent_beside_child(stage, is_archived=False)
+    stage.stall_uploads(*world.names, prefix=BASES)
+    await stage.erase_history(LAST_KEY)
+    await stage.ship()
+    for latest in (True, False):
+        if not plan_restore(world.stores.archive_of(world.machines.cluster), latest=latest).omits(DocumentId(SPACE, LAST_KEY)):
+            raise Violation("archives", f"a restore brings back the erased history of {LAST_KEY} from a stale range")
+    stage.resume_uploads(*world.names)
+
+
 def _bases(stage: Stage, shard: ShardId) -> list[Base]:
     catalog = read_catalog(stage.world.stores.archive_of(stage.world.machines.cluster))
     return [base for line in catalog.lines.of(shard).values() for base in line.bases]

@@ -144,6 +144,10 @@ class Stage:
         """Make a node drop the command history that peers send to it until it restarts."""
         self._ignore(name, HistoryChunk)
 
+    def ignore_metadata(self, name: NodeId) -> None:
+        """Make a node ignore newer cluster metadata until it restarts."""
+        setattr(self.world.nodes[name].core.metadata_sync, "take", lambda _: False)  # noqa: B010
+
     def ignore_invitations(self, name: NodeId, shard: ShardId) -> None:
         """Make a node drop invitations to join a shard until it restarts."""
         inbox = self.world.nodes[name].core._inbox
