@@ -180,6 +180,11 @@ def erasure_by_heir_overlooked(patch: Patch) -> None:
     patch.set(erased, "_erased_by_heirs", lambda *arguments: ())
 
 
+@mutant("a stale range brings back what a living child erased", _in("zombie-range-after-erasure"), checker="archives")
+def erasure_in_stale_range_overlooked(patch: Patch) -> None:
+    patch.set(erased, "_erased_in_stale_ranges", lambda *arguments: ())
+
+
 @mutant("`--before-gaps` has no last resort", _in("zombie-child-as-last-resort"), checker="archives")
 def last_resort_omitted(patch: Patch) -> None:
     patch.set(restore, "salvage", lambda *arguments: None)

@@ -5,9 +5,10 @@ Erasures are collected from both the archived log and the erasure markers, becau
 
 from __future__ import annotations
 
+import dataclasses
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
-from functools import partial
+from functools import cache, partial
 from itertools import chain
 from operator import itemgetter
 from types import MappingProxyType
@@ -20,6 +21,7 @@ from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, sound
 from cluster.restore.layout import Layout
+from cluster.restore.overlaps import has_taken_over
 from cluster.restore.replayed import Erasure
 from cluster.restore.restore_source import LogLineages, LogSegment, RestoreSource
 from cluster.shard.apply.purges import is_purge
@@ -91,10 +93,12 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
     return encode_entry(replace(entry, commands=kept))
 
 
-def erased_later(archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery] = ()) -> Erased:
+def erased_later(
+    archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery] = (), mapped: Sequence[Shard] = ()
+) -> Erased:
     """Return the documents that were erased by commands that are not restored. Restored erasures simply run again in replay.
 
-    recoveries: those that the restored metadata records.
+    recoveries, mapped: the recoveries that the archived metadata records, and the shards of its map.
 
     Raises ArchiveDamaged if a marker is unreadable and its entry is not in the log, because the document is then unknown.
     """
@@ -109,7 +113,11 @@ def erased_later(archive: Archive, lines: LogLineages, layout: Layout, recoverie
     logged = _logged(lines)
     hashes = {hash_of(archive.cluster, each.document): key_hash(*each.document) for each in logged.values()}
     local: dict[int, set[bytes]] = {}
-    for shard, lost in chain(_erased_elsewhere(archive, lines, layout), _erased_by_heirs(archive, lines, layout, recoveries)):
+    for shard, lost in chain(
+        _erased_elsewhere(archive, lines, layout),
+        _erased_by_heirs(archive, lines, layout, recoveries),
+        _erased_in_stale_ranges(archive, lines, layout, recoveries, mapped),
+    ):
         own = {note: hashed for note, hashed in lost.items() if shard.start <= hashes.get(hashed, shard.start) < shard.end}
         local.setdefault(shard.start, set()).update(own.values())
         later |= own
@@ -154,6 +162,41 @@ def _erased_by_heirs(
     for number in sorted(numbers)[:-1]:
         lost = lost_erasures(archive, lines, partial(is_kept, number))
         yield from [(each, lost) for each in layout.shards if layout.pasts[each.shard].lineage.line == number]
+
+
+def _erased_in_stale_ranges(
+    archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery], mapped: Sequence[Shard]
+) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
+    """Yield recovered shards with the erasures of earlier timelines that their stale ranges lack (`cluster.restore.overlaps`).
+
+    The recovery has not lost such an erasure if a child outlived it. Raises ArchiveDamaged.
+    """
+    logged, starts = _logged(lines), {each.shard: each.start for each in mapped}
+    recorded_ms = max([each.at_ms for each in recoveries], default=0)
+
+    @cache
+    def is_stale(shard: ShardId, start: int, line: int) -> bool:
+        other = dataclasses.replace(layout.sources[shard], start=start, line=line)
+        return not has_taken_over(archive, layout.pasts[shard], other)
+
+    def is_kept(shard: Shard, note: ErasedName) -> bool:
+        source, lineage = layout.sources[shard.shard], layout.pasts[shard.shard].lineage
+        shipped = lines.get((note.shard, note.line))
+        line = note.line if shipped is None else shipped.lineage.until(note.entry).line
+        at = key_hash(*logged[note].document) if note in logged else starts.get(note.shard, 0)
+        if not source.start < at < shard.end or line >= lineage.until(note.entry).line:
+            return True
+        children = [start for start in starts.values() if source.start < start <= at]
+        if note.shard not in (*starts, source.shard) and shipped is not None and shipped.newest_ms > recorded_ms:
+            children.append(at)  # the map may predate this shard
+        return not (children and is_stale(shard.shard, max(children), line))
+
+    has_unmapped = any(shard not in starts and line.newest_ms > recorded_ms for (shard, _), line in lines.items())
+    ends = {each.start: each.end for each in mapped}
+    for each in layout.shards:
+        past, start = layout.pasts[each.shard], layout.sources[each.shard].start
+        if past.point < past.lineage.fork and (has_unmapped or ends.get(start, 0) < each.end):
+            yield each, lost_erasures(archive, lines, partial(is_kept, each))
 
 
 def _pasts_by_source(layout: Layout) -> dict[ShardId, RestoreSource]:
