@@ -176,6 +176,14 @@ def shard_id_reused(patch: Patch) -> None:
     before = patch.set(recoveries, "_above", above)
 
 
+@mutant("a recovery skips more shard ids than the next one accounts for", _in("zombie-shard-id"), checker="meanings")
+def shard_ids_skipped_twice(patch: Patch) -> None:
+    def next_block(sources: Sources, *arguments: Any) -> Any:
+        return before(sources, *arguments) + sources.next_shard // planner.SHARD_IDS_SKIPPED * planner.SHARD_IDS_SKIPPED
+
+    before = patch.set(planner, "_next_block", next_block)
+
+
 @mutant("code that only lost nodes had is not fetched from the archive", _in("survivor-without-code"), checker="repairs")
 def lost_code_not_fetched(patch: Patch) -> None:
     patch.set(LostCode, "tick", lambda part, now_ms: None)

@@ -134,9 +134,14 @@ def _next_block(sources: Sources, survivors: Sequence[Survey], fenced: frozenset
 
     The survivors may have missed the record of an earlier recovery, but each recovery fences at least one more node. Skipping
     one block for each fenced node whose removal is not recorded therefore passes the blocks of all such recoveries.
+
+    The count starts at the survivors' metadata. An ID that only a replica or the archive shows may stem from one of those
+    recoveries. Counting from there would choose a block that a later recovery without that evidence could choose again.
     """
     unrecorded = fenced.difference(*[survey.removed for survey in survivors])
-    return (sources.next_shard // SHARD_IDS_SKIPPED + max(1, len(unrecorded))) * SHARD_IDS_SKIPPED
+    recorded = max([sources.ceilings.next_shard if sources.ceilings else 0, *sources.reported])
+    block = max(recorded // SHARD_IDS_SKIPPED + len(unrecorded), sources.next_shard // SHARD_IDS_SKIPPED + 1)
+    return block * SHARD_IDS_SKIPPED
 
 
 def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tuple[ShardId, ...]:

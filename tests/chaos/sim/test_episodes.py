@@ -21,6 +21,7 @@ from chaos.sim.run import run
 from tests.seeds import first_seed, share, thinned
 
 RARER = (
+    "shard_ids_skipped_twice",
     "erasure_in_stale_range_overlooked",
     "unwell_survivor_ignored",
     "only_voter_given_up",
