@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import MOVES, TRANSFERS
+from chaos.mutants.reach import HANDOVERS, MOVES
 from cluster.core.placement import confchange
 from cluster.core.placement.map_sync import MapSync
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
@@ -110,6 +110,6 @@ def map_not_told_of_moves(patch: Patch) -> None:
 # leadership transfers
 
 
-@mutant("a leadership transfer that makes no progress is never aborted (trap 40)", TRANSFERS)
+@mutant("a leadership transfer that makes no progress is never aborted (trap 40)", HANDOVERS)
 def handover_never_given_up(patch: Patch) -> None:
     patch.set(transfer, "abort_if_due", lambda state, now_ms: None)
