@@ -10,7 +10,7 @@ The mutants, by layer:
 elections.py       votes, terms and leader step-down
 consensus.py       appending, acknowledging and committing; the order of writes, fsyncs and sends
 membership.py      configuration changes, replica moves and leadership transfers
-placement.py       replica placement
+placement.py       replica placement, and the detection of dead nodes
 trust.py           rotation of cluster secrets
 routers.py         attaching and forgetting routers
 splits.py          shard splits

@@ -31,6 +31,7 @@ from cluster.errors import Unavailable
 from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId, Term
 from cluster.node.object_store import Created, ObjectStore
 from cluster.raft.messages import AppendEntries, Run
+from cluster.restore import history as archived_history
 from cluster.restore import metadata, restore
 from cluster.restore.erased import Erased
 from cluster.shard.archived import Archived, LogHold
@@ -206,3 +207,8 @@ def restore_ignores_erasures(patch: Patch) -> None:
 @mutant("alarms stay held after a restore although an operator has released them", RESTORED_CLOCKS)
 def release_forgotten(patch: Patch) -> None:
     patch.set(held_alarms, "decide", lambda request, before, now_ms: before)
+
+
+@mutant("only the newest archived object of a document's history is read", ARCHIVED_HISTORY)
+def older_history_objects_unread(patch: Patch) -> None:
+    original = patch.set(archived_history, "joined", lambda names, until: original(names, until)[-1:])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import TILLS
@@ -18,6 +19,7 @@ from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.usage import Lease, Usage
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.batcher import Batcher
+from cluster.shard.system import balances as payments
 
 MUTANTS, mutant = collector()
 
@@ -81,3 +83,11 @@ def unpaid_alarms_forgotten(patch: Patch) -> None:
         original(alarms, now_ms)
 
     original = patch.set(Alarms, "_look_at_unpaid", look_at_unpaid)
+
+
+@mutant("a payment replaces the earlier payments of its space", TILLS)
+def payment_replaces_the_balance(patch: Patch) -> None:
+    def decide(request: payments.Fund, known: Any, by: str, now_ms: int) -> Any:
+        return original(request, tuple(each for each in known if each.space != request.space), by, now_ms)
+
+    original = patch.set(payments, "decide", decide)

@@ -9,6 +9,7 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ERASURES, OPERATOR_EDITS, PURGES, THAWS
+from cluster.core.replicas.purger import Purger
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Outcome
 from cluster.session.table import SessionTable
@@ -152,3 +153,12 @@ def pin_ignored(patch: Patch) -> None:
 @mutant("a key that is reused after a purge starts at the first epoch again", PURGES)
 def floor_ignored(patch: Patch) -> None:
     patch.set(purges, "start_from_floor", lambda live, floors: None)
+
+
+@mutant("the search for expired tombstones is never started", PURGES)
+def tombstones_never_purged(patch: Patch) -> None:
+    def start(purger: Purger, replica: Any, kind: str, job: Any) -> None:
+        if kind != "tombstones":
+            original(purger, replica, kind, job)
+
+    original = patch.set(Purger, "_start", start)

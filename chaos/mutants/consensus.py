@@ -179,3 +179,11 @@ def snapshot_must_be_the_one_offered(patch: Patch) -> None:
         original(state, progress, reply, now_ms)
 
     original = patch.set(replication, "_accepted", accepted)
+
+
+@mutant("a leader counts the entries that it has sent to a follower as acknowledged")
+def sent_entries_count_as_matched(patch: Patch) -> None:
+    def accepted(progress: Progress, index: LogIndex) -> bool:
+        return bool(original(progress, max([index, *[last for last, _ in progress.inflight]])))
+
+    original = patch.set(Progress, "accepted", accepted)

@@ -1,4 +1,4 @@
-"""Mutants of isolations, aborts and recoveries. Each names the episode that triggers it and the checker that must detect it."""
+"""Mutants of isolations, aborts and recoveries. Each names its episode or regression seed, and its checker."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import from_seed
 from chaos.mutants.reach import in_episode as _in
+from chaos.sim.batch import DISASTERS
 from cluster.core.archiving.lost_code import LostCode
 from cluster.core.deploy import metadata
 from cluster.core.deploy.bundles import BundleFetch
@@ -31,12 +33,13 @@ from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
 from cluster.restore.survivors import ArchiveSource
-from cluster.shard import applying
+from cluster.router import Router
+from cluster.shard import applying, parking
 from cluster.shard.apply import heals, incarnations
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.ready import ReadyBuilder
-from cluster.shard.model import unlisted_code
+from cluster.shard.model import epochs, unlisted_code
 from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.snapshot import StoredShard
@@ -133,6 +136,11 @@ def parked_document_blocks_its_shard(patch: Patch) -> None:
     waits = patch.set(ShardReplica, "apply_waits", property(lambda replica: not replica.cache.parked and waits.fget(replica)))
 
 
+@mutant("a parked document keeps waiting after its command was aborted", _in("runaway"), checker="repairs")
+def parked_after_its_abort(patch: Patch) -> None:
+    patch.set(parking, "is_decided", lambda replica, parked: False)
+
+
 # -- recoveries --------------------------------------------------------------------------------------------------------------
 
 
@@ -174,6 +182,27 @@ def shard_id_reused(patch: Patch) -> None:
         return before(now, replace(request, next_shard=0))
 
     before = patch.set(recoveries, "_above", above)
+
+
+@mutant("documents keep their epochs after a recovery has lost commands", _in("unarchived-recovery"), checker="meanings")
+def recovery_keeps_epochs(patch: Patch) -> None:
+    patch.set(epochs, "epoch_after", lambda stands, lineage: stands.epoch)
+
+
+@mutant("new shard IDs ignore the bound that an earlier recovery recorded", from_seed(DISASTERS, 7867091), checker="meanings")
+def shard_id_block_reused(patch: Patch) -> None:
+    def next_block(sources: Sources, survivors: Any, fenced: frozenset[NodeId]) -> int:
+        highest = max([*sources.holders, *sources.starts, *sources._replicas, *sources.archived], default=0)
+        return max(highest // planner.SHARD_IDS_SKIPPED + 1, len(fenced)) * planner.SHARD_IDS_SKIPPED
+
+    patch.set(planner, "_next_block", next_block)
+
+
+@mutant(
+    "a node keeps routing to the child of a split that a recovery has lost", from_seed(DISASTERS, 7864675), checker="repairs"
+)
+def lost_split_still_routed(patch: Patch) -> None:
+    patch.set(Router, "reset", lambda router, shard_map: None)
 
 
 @mutant("code that only lost nodes had is not fetched from the archive", _in("survivor-without-code"), checker="repairs")

@@ -6,6 +6,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import ARCHIVED_UPLOADS, DAMAGED_FILES, RESTORED_UPLOADS, UPLOADS
 from cluster.core.archiving.files import FileShipper, _Shipment
 from cluster.core.archiving.lost_files import LostFiles
+from cluster.core.files.fetcher import FileFetcher
 from cluster.shard.assembly import _Voters
 from cluster.shard.model.files import Files
 from cluster.shard.model.uploads import Uploads
@@ -77,3 +78,14 @@ def damaged_file_kept(patch: Patch) -> None:
 @mutant("the parts of a file stay on the disk if its note is damaged", DAMAGED_FILES)
 def orphaned_parts_kept(patch: Patch) -> None:
     patch.set(FileStore, "erase_orphans", lambda store, batch, receipts: None)
+
+
+@mutant("a node downloads only the files for which a leader is waiting", UPLOADS)
+def only_awaited_files_fetched(patch: Patch) -> None:
+    def begin(fetcher: FileFetcher, hash: str, now_ms: float) -> None:
+        if hash in fetcher._promised:
+            original(fetcher, hash, now_ms)
+        else:
+            fetcher._files.lacks_no_more(hash)
+
+    original = patch.set(FileFetcher, "_begin", begin)

@@ -7,6 +7,7 @@ import math
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SCORES
 from cluster.core.clients.live_parts import LiveParts
+from cluster.core.clients.live_queries import LiveQueries
 from cluster.documents.runtime import Followed
 from cluster.documents.views.indexes import Index, Reach
 from cluster.session.operations import Failure, Reply
@@ -85,3 +86,8 @@ def refusing_shard_given_up(patch: Patch) -> None:
 @mutant("who begins to watch gets the page as the others have it, without asking the shards", SCORES)
 def newcomers_shown_an_old_page(patch: Patch) -> None:
     patch.set(LiveParts, "begin_round", lambda parts, now_ms: None)
+
+
+@mutant("a gateway ignores credit for the watch of a live query", SCORES)
+def live_query_gets_no_credit(patch: Patch) -> None:
+    patch.set(LiveQueries, "grant", lambda queries, number, watch, credit_bytes: None)

@@ -112,7 +112,9 @@ def _hunt_in_case(mutant: Mutant, seed: int) -> Caught:
 
 
 def _reaching(mutant: Mutant, first: int, seeds_max: int) -> Iterator[Scenario]:
-    """The scenarios of the seeds from `first` on in which the bug can show."""
+    """The scenarios of the seeds from `first` on in which the bug can show. `Reach.first` takes precedence."""
+    if mutant.reach.first is not None:
+        first = mutant.reach.first
     return filter(mutant.reach.reaches, map(mutant.reach.suite.draw, range(first, first + DRAWN_PER_SEED_MAX * seeds_max)))
 
 

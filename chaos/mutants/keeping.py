@@ -5,6 +5,7 @@ from __future__ import annotations
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import RENEWALS, RENEWALS_WITH_WHOLE_HISTORY, SPLITS_WITH_WHOLE_HISTORY
 from cluster.core.placement.confchange import ConfigurationChanges
+from cluster.core.snapshot.history import HistoryPuller
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.persistence.split_data import SplitLeftovers
@@ -30,3 +31,8 @@ def code_of_records_not_fetched(patch: Patch) -> None:
 @mutant("new nodes do not fetch code that only history names", RENEWALS_WITH_WHOLE_HISTORY)
 def code_of_history_not_fetched(patch: Patch) -> None:
     patch.set(StoredShard, "_name_code", lambda stored, body, batch: None)
+
+
+@mutant("a replica does not fetch the history that its snapshot omitted", RENEWALS_WITH_WHOLE_HISTORY, checker="liveness")
+def history_not_fetched(patch: Patch) -> None:
+    patch.set(HistoryPuller, "look_after", lambda fetch, replica, now_ms: None)

@@ -7,11 +7,14 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import LINKS, LINKS_IN_RINGS, LINKS_THAT_WAKE, TOO_MANY_LINKS
+from cluster.core.clients.document_streams import DocumentStreams
 from cluster.documents.declaration.document import Document
 from cluster.documents.declaration.links import Linked
 from cluster.documents.handlers.links import LINKS_FIELD, DocumentLinks, Update, decode_update
+from cluster.ids import ShardId
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals import links
+from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.reads.subscribers import Subscribers
 
 MUTANTS, mutant = collector()
@@ -79,3 +82,12 @@ def turns_without_a_pause(patch: Patch) -> None:
         leader_task._open_ms = -math.inf
 
     original = patch.set(links.Links, "_open", open_next)
+
+
+@mutant("the watches of links never get more credit", LINKS)
+def links_get_no_credit(patch: Patch) -> None:
+    def carry_out(streams: DocumentStreams, shard: ShardId, task: LeaderTask, now_ms: float) -> None:
+        task.grants = []
+        original(streams, shard, task, now_ms)
+
+    original = patch.set(DocumentStreams, "_carry_out", carry_out)

@@ -1,4 +1,4 @@
-"""Mutants in replica placement: its decisions, and the orders and reports that nodes exchange."""
+"""Mutants in replica placement: its decisions, the detection of dead nodes, and the orders and reports that nodes exchange."""
 
 from __future__ import annotations
 
@@ -17,14 +17,16 @@ from chaos.mutants.reach import (
     WRONG_CLOCKS,
 )
 from cluster.core.placement import controller as core_controller
+from cluster.core.placement.orders import OrderExecutor
 from cluster.core.placement.reports import PlacementReporter
+from cluster.gossip.suspicion import Suspicion
 from cluster.ids import NodeId
 from cluster.placement import controller, repair, splits
 from cluster.placement.draft import Crowding, Draft
 from cluster.placement.plan import Order
 from cluster.placement.tolerance import Tolerance
 from cluster.placement.view import ClusterView, Place
-from cluster.shard.messages.placement import OrderedMove, OrderedTransfer
+from cluster.shard.messages.placement import OrderedMove, OrderedTransfer, OrderItem
 
 MUTANTS, mutant = collector()
 
@@ -106,3 +108,16 @@ def copies_of_the_dead_count(patch: Patch) -> None:
         return min((len(each) for voters in tolerance._shards for each in voters), default=0)
 
     patch.set(Tolerance, "copies", property(copies))
+
+
+@mutant("a node accepts only the first list of orders in each term of the controller", PLACEMENT)
+def orders_of_the_same_term_ignored(patch: Patch) -> None:
+    def on_orders(executor: OrderExecutor, item: OrderItem, now_ms: float) -> bool:
+        return item.term > executor.term and bool(original(executor, item, now_ms))
+
+    original = patch.set(OrderExecutor, "on_orders", on_orders)
+
+
+@mutant("a suspicion ignores further accusers, so a lost node is never declared dead", HOST_MAINTENANCE, checker="maintenance")
+def suspicion_never_confirmed(patch: Patch) -> None:
+    patch.set(Suspicion, "_make_room", lambda suspicion, zone: not suspicion.accusers)

@@ -1,7 +1,7 @@
 """Filters that select the seeds that can expose a mutant.
 
 For example, a seed without leases cannot expose a lease bug, so it is skipped for that mutant. A filter depends only on the
-seed's scenario, never on whether the seed detects the mutant.
+seed's scenario, never on whether the seed detects the mutant. The only exception is `from_seed`.
 
 A seed may be skipped only if it does not execute the mutated code, or almost never exposes its effect. If neither is obvious,
 the mutant runs against all seeds.
@@ -42,11 +42,13 @@ class Reach:
     name: a description of the selected seeds, for the results table.
     reaches: whether a scenario is selected.
     suite: the suite that generates the scenarios.
+    first: the seed at which every search starts, if the bug is too rare for arbitrary seeds.
     """
 
     name: str
     reaches: Callable[[Scenario], bool]
     suite: Suite = ORDINARY
+    first: int | None = None
 
 
 def _faulty(name: str, *kinds: type[Fault]) -> Reach:
@@ -245,3 +247,8 @@ TORN_LOGS = _faulty("torn logs", faults.TornCrash)
 def in_episode(episode: str) -> Reach:
     """The seeds of one scripted disaster."""
     return Reach(f"episode {episode}", lambda scenario: True, SCRIPTED[episode])
+
+
+def from_seed(suite: Suite, seed: int) -> Reach:
+    """The seeds of a suite, starting at the regression seed of a rare bug that has no episode."""
+    return Reach(f"{suite.option} from seed {seed}", lambda scenario: True, suite, seed)

@@ -1,4 +1,4 @@
-"""Mutants of restores, audits and retention. Each names the episode that triggers it and the checker that must detect it."""
+"""Mutants of restores, audits and retention. Each names its episode or regression seed, and its checker."""
 
 from __future__ import annotations
 
@@ -8,13 +8,16 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import from_seed
 from chaos.mutants.reach import in_episode as _in
+from chaos.sim.batch import COMPOSED
 from cluster.archive import packs
 from cluster.archive.retention import Fork
 from cluster.core.archiving import archiver as archiving
 from cluster.core.archiving import bases, logs
 from cluster.core.archiving.archiver import Archiver
 from cluster.core.archiving.audit import Auditor
+from cluster.core.archiving.base_queue import BaseQueue
 from cluster.core.archiving.bases import Base
 from cluster.core.archiving.code import CodeShipper
 from cluster.core.archiving.files import FileShipper
@@ -28,12 +31,28 @@ from cluster.node import retention
 from cluster.node.base_checks import BaseChecks
 from cluster.overview import recovery
 from cluster.raft.lineage import Lineage
-from cluster.restore import catalog, consistency, erased, fallback, forks, gaps, omissions, restore, restore_source, survivors
+from cluster.restore import (
+    catalog,
+    consistency,
+    dependencies,
+    erased,
+    fallback,
+    forks,
+    gaps,
+    omissions,
+    orphans,
+    restore,
+    restore_source,
+    survivors,
+)
 from cluster.restore.cut import Cut
 from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
+from cluster.restore.ownership import ProvenRanges
 from cluster.restore.provenance import Provenance
+from cluster.restore.stale import StaleCopies
 from cluster.shard.archived import Archived, LogHold
+from cluster.shard.model import causes
 from cluster.shard.purging import Proposer
 from cluster.shard.replica import ShardReplica
 
@@ -435,3 +454,54 @@ def heal_without_a_base(patch: Patch) -> None:
         before(archiver, shipped._replace(healed={}), now_ms)
 
     before = patch.set(Archiver, "_arrived", arrived)
+
+
+@mutant(
+    "a stale copy of a range is preferred to the longer log from which it forked",
+    from_seed(COMPOSED, 7873059),
+    checker="archives",
+)
+def stale_copy_not_replaced(patch: Patch) -> None:
+    patch.set(StaleCopies, "replacement", lambda *arguments: None)
+
+
+@mutant("a command that was archived before its unsafe isolation is replayed", _in("overruled-survivor"), checker="states")
+def unsafe_isolation_overlooked(patch: Patch) -> None:
+    patch.set(catalog, "abandoned_runs", lambda part, run: iter(()))
+
+
+@mutant(
+    "a restore undoes an unarchived split although the child has erased a history",
+    _in("erasure-after-unarchived-split"),
+    checker="losses",
+)
+def orphan_with_erasure_undone(patch: Patch) -> None:
+    patch.set(orphans, "last_history_erasure", lambda segments: None)
+
+
+@mutant("a restore plan does not read the packs on which it depends", _in("packs-deleted"), checker="archives")
+def packs_of_plan_unread(patch: Patch) -> None:
+    patch.set(dependencies, "_unreadable_packs", lambda archive, names, stubs: {})
+
+
+@mutant(
+    "the audit assumes that a timeline has owned every range that its source covers",
+    _in("stale-range-of-unarchived-child"),
+    checker="archives",
+)
+def ownership_assumed(patch: Patch) -> None:
+    patch.set(ProvenRanges, "has_owned", lambda ranges, lineage, start, end: True)
+
+
+@mutant("a message's cause names the entry before the one that sent it", _in("payment-in-flight"), checker="states")
+def cause_one_entry_early(patch: Patch) -> None:
+    before = patch.set(causes, "cause_at", lambda cache, index: before(cache, max(0, index - 1)))
+
+
+@mutant("an urgent base waits for the one that is already scheduled", _in("restore-after-heal"), checker="repairs")
+def urgent_base_not_advanced(patch: Patch) -> None:
+    def look_at(queue: BaseQueue, replica: ShardReplica, now_ms: float) -> None:
+        if replica.id not in queue._planned:
+            before(queue, replica, now_ms)
+
+    before = patch.set(BaseQueue, "look_at", look_at)

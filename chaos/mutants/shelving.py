@@ -17,6 +17,7 @@ from cluster.shard.apply import shelving
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence import last_rows
+from cluster.shard.proposals.cold_storage import ColdStorageQueue
 
 MUTANTS, mutant = collector()
 
@@ -61,3 +62,8 @@ def changed_document_shelved(patch: Patch) -> None:
         return shelved
 
     original = patch.set(shelving, "shelve", shelve)
+
+
+@mutant("operations keep waiting after their document was offloaded or reloaded", COLD_DOCUMENTS, checker="liveness")
+def cold_operations_never_resumed(patch: Patch) -> None:
+    patch.set(ColdStorageQueue, "concluded", lambda queue, commands: [])

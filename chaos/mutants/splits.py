@@ -7,6 +7,7 @@ from typing import Any
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import SPLITS
 from cluster.core.replicas import lifecycle
+from cluster.core.replicas.splits import SplitExecutor
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.raft.messages import HardState, SnapshotMeta
 from cluster.shard import split
@@ -43,3 +44,8 @@ def split_counts_anew(patch: Patch) -> None:
 @mutant("only the leader of a new shard tells the other voters to create their replicas", SPLITS)
 def split_invites_nobody_to_vote(patch: Patch) -> None:
     patch.set(lifecycle, "may_invite", lambda replica: replica.leads)
+
+
+@mutant("a finished split is not reported, so the shard map never lists its child", SPLITS)
+def split_not_reported(patch: Patch) -> None:
+    patch.set(SplitExecutor, "_report_done", lambda splits, planned, child, now_ms: None)

@@ -12,6 +12,7 @@ from cluster.documents.handlers import flows
 from cluster.documents.handlers.held_answers import HeldAnswers
 from cluster.documents.handlers.open_asks import OpenAsks
 from cluster.shard.proposals.ask_leases import AskLeases
+from cluster.shard.proposals.asks import Asks
 from cluster.workers import delivery
 
 MUTANTS, mutant = collector()
@@ -84,3 +85,8 @@ def kept_answer_cancelled(patch: Patch) -> None:
 @mutant("a cancelled ctx.all drops the answers that it has collected", KIOSKS)
 def collected_answer_dropped(patch: Patch) -> None:
     patch.set(HeldAnswers, "send_back", lambda answers, ids, now_ms: answers.consume(ids))
+
+
+@mutant("workers that already wait are not told of a new ask", KIOSKS)
+def new_asks_not_announced(patch: Patch) -> None:
+    patch.set(Asks, "changed", lambda queue, live, now_ms, turn: None)

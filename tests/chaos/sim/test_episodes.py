@@ -121,9 +121,17 @@ RARER = (
     "inherited_erasure_overlooked",
     "erasure_of_renamed_shard_overlooked",
     "erasure_by_heir_overlooked",
+    "recovery_keeps_epochs",
+    "parked_after_its_abort",
+    "unsafe_isolation_overlooked",
+    "orphan_with_erasure_undone",
+    "packs_of_plan_unread",
+    "ownership_assumed",
+    "cause_one_entry_early",
+    "urgent_base_not_advanced",
 )
 """Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
-BUGS = {mutant.name: mutant for mutant in (*disasters.MUTANTS, *restores.MUTANTS)}
+BUGS = {mutant.name: mutant for mutant in (*disasters.MUTANTS, *restores.MUTANTS) if mutant.reach.first is None}
 PLANTED = share(sorted(BUGS, key=RARER.__contains__), len(BUGS) - len(RARER))
 WITH_BUG = [episode for episode, suite in SCRIPTED.items() if any(BUGS[name].reach.suite is suite for name in PLANTED)]
 PLAYED = [*WITH_BUG, *share([episode for episode in SCRIPTED if episode not in WITH_BUG], 1)]
