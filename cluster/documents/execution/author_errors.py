@@ -24,6 +24,7 @@ from cluster.documents.sandbox.formatting import text_of
 from cluster.documents.state import Refused
 from cluster.documents.state.annotations import json_form
 from cluster.documents.state.errors import is_text_made
+from cluster.documents.state.quoting import is_quotable
 
 FRAMES_MAX: Final = 20
 """Maximum number of frames shown in a traceback. The innermost frames are kept."""
@@ -122,6 +123,8 @@ def traceback_of(error: BaseException, files: Mapping[str, str], handler: Callab
 def text_of_error(error: BaseException) -> str:
     """Return an error's class name and message as an encodable string. This may run author code, so call it while metering."""
     try:
+        if not is_quotable(error):
+            return f"{type(error).__name__} (its message is too large)"
         return encodable(f"{type(error).__name__}: {error}")
     except (Exception, Exhausted, Fault):
         return f"{type(error).__name__} (its message could not be formatted)"

@@ -42,6 +42,7 @@ from cluster.documents.runtime import Invocation
 from cluster.documents.sandbox.flows import AGAIN, MACHINE
 from cluster.documents.sandbox.iteration import list_of
 from cluster.documents.state import Dict, FieldSpec, Record, field_spec
+from cluster.documents.state.quoting import quoted
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
@@ -293,7 +294,8 @@ class DocumentFlows:
                 running.results[place] = below.result
             return below.id
         if not isinstance(part, Wait):
-            raise TypeError(f"a flow waits for ctx.ask, ctx.sleep, ctx.send, another flow, or several of them, not {part!r}")
+            given = quoted(part)
+            raise TypeError(f"a flow waits for ctx.ask, ctx.sleep, ctx.send, another flow, or several of them, not {given}")
         self._check_free(part, running.waits)
         return part.id
 
