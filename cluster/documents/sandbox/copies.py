@@ -12,13 +12,15 @@ from enum import Enum
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType
 from typing import Any, Final
 
+from msgspec import Struct, structs
+
 from cluster.documents.meter import METER, charge, charge_items
 from cluster.documents.sandbox.author_types import PREFIX, ordinary
 from cluster.documents.sandbox.costs import SCALAR_TYPES, charge_hash, charge_traversal
 from cluster.documents.sandbox.iteration import list_of
 from cluster.documents.sandbox.ordered_sets import FrozenSet, PlainSet
 from cluster.documents.sandbox.same_values import attributes_of, is_value
-from cluster.documents.state import Dict, List, Record
+from cluster.documents.state import Blob, Dict, List, OrderedSet, Record
 from cluster.documents.state.fields import ABSENT
 
 _SHARED: Final = (str, bytes, type, Enum, range, FrozenSet, FunctionType, MethodType, BuiltinFunctionType)
@@ -86,7 +88,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
     costs: receives the steps charged for an immutable value, including the immutable values inside it.
     """
     kind = value.__class__
-    if kind in SCALAR_TYPES or isinstance(value, _SHARED):
+    if kind in SCALAR_TYPES or isinstance(value, _SHARED) or (kind is Blob and METER.semantics >= 4):
         return value
     steps_before = METER.steps_left
     _charge_parts(len(value) if isinstance(value, _CONTAINERS) else 0)
@@ -98,7 +100,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
             steps += costs.get(id(part), 0)
         costs[id(value)] = steps
         return kind._make(parts) if hasattr(kind, "_make") else tuple(parts)
-    if isinstance(value, Record):
+    if isinstance(value, Record) or (isinstance(value, OrderedSet) and METER.semantics >= 4):
         charge(1)
         return value._clone(0)
     made: Any
@@ -128,11 +130,13 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
             names = attributes_of(value)
         _charge_parts(2 * len(names))
         steps = steps_before - METER.steps_left
-        made = object.__new__(kind)
+        is_struct = isinstance(value, Struct) and METER.semantics >= 4
+        made = value.__copy__() if is_struct else object.__new__(kind)
+        assign: Callable[[Any, str, Any], None] = structs.force_setattr if is_struct else object.__setattr__
         known[id(value)] = (value, made)
         for name in names:
             part = getattr(value, name)
-            object.__setattr__(made, name, (yield part))
+            assign(made, name, (yield part))
             steps += costs.get(id(part), 0)
         if immutable:
             costs[id(value)] = steps

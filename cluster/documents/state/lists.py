@@ -108,6 +108,15 @@ class List(Node, MutableSequence[T]):
 
     __rmul__ = __mul__
 
+    def __imul__(self, times: int) -> List[T]:  # type: ignore[misc]
+        if METER.semantics < 4 or not isinstance(times, int):
+            return NotImplemented
+        if times > 0:
+            self.extend(self * (times - 1))
+        else:
+            del self[:]
+        return self
+
     def __eq__(self, other: object) -> bool:
         if isinstance(other, List):
             return bool(self._items == other._items)

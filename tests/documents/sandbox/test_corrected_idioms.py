@@ -1,0 +1,37 @@
+"""Tests of idioms that behave as in CPython from bundle format 4 on, and that keep failing in older code."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.documents.runtime import Code
+from tests.documents.conftest import Stage, handler_source
+
+TOP = """
+import copy
+from cluster import Blob
+from msgspec import Struct
+
+class Pair(Struct, frozen=True):
+    items: list[int]
+
+class Row(Record):
+    items: list[int]
+"""
+IDIOMS = (
+    "best = {}; best[max(*(1, 2))] = 5; assert best == {2: 5}",
+    "best = {}\nfor best[max(*(1, 2))] in [5]: pass\nassert best == {2: 5}",
+    "row = Row([1]); items = row.items; items *= 2; assert row.items == [1, 1]; items *= 0; assert row.items == []",
+    "old = OrderedSet([1]); new = copy.deepcopy([old])[0]; new.add(2); assert (list(old), list(new)) == ([1], [1, 2])",
+    "old = Pair([1]); new = copy.deepcopy(old); new.items.append(2); assert (old, new) == (Pair([1]), Pair([1, 2]))",
+    "assert copy.deepcopy([Blob(b'a')])[0].data == b'a'",
+)
+
+
+@pytest.mark.parametrize("idiom", IDIOMS)
+@pytest.mark.parametrize(("format", "code"), [(3, Code.FAILED), (4, Code.OK)])
+def test_an_idiom_works_in_the_newest_format(idiom: str, format: int, code: Code) -> None:
+    stage = Stage(handler_source(idiom, TOP), format=format)
+    stage.create()
+    outcome = stage.run("go")
+    assert outcome.code is code, outcome.error
