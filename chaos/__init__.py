@@ -6,6 +6,7 @@ mutants/    deliberate bugs in the real code, which verify that the simulator de
 detection/  measures how many former bugs the simulator and the generated tests detect
 gossip/     a simulator for gossip alone, with up to a thousand nodes
 privacy/    noninterference tests: generated documents run in two worlds that differ only in hidden values
+programs/   generated document programs, which are compared with CPython and across reloads
 authored/   chaos tests that authors write for their own documents
 live/       clusters of real processes, with real faults
 bench/      the benchmarks of `moot bench`

@@ -33,6 +33,7 @@ SEARCHES = (
     Search("fuzz", 3, ("client", "documents", "gateway", "http2", "node", "security", "transport"), "tests"),
     Search("matrix", 0, _PRIVACY, "tests/chaos/privacy/test_matrix.py::test_all_pairs_keep_their_secrets"),
     Search("prices", 0, ("documents/sandbox", "documents/state"), "tests/documents/prices"),
+    Search("programs", 0, ("documents",), "tests/chaos/programs/test_programs.py::test_generated_programs_pass_every_check"),
     Search("privacy", 0, _PRIVACY),
     Search("large", 0, ("gossip", "placement", "router")),
 )

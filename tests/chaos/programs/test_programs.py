@@ -1,0 +1,55 @@
+"""Tests that the runtime passes every check with generated programs, and that each check detects a planted bug."""
+
+from __future__ import annotations
+
+import gc
+from collections import Counter
+
+import pytest
+
+from chaos.checkers.violation import Violation
+from chaos.programs.run import SUITES, run_idioms
+from cluster.documents.deploy import class_check
+from cluster.documents.handlers import kept_values
+from cluster.documents.state.dicts import Keyed
+from cluster.documents.state.record import RecordType
+from cluster.documents.views.evaluator import Evaluator
+from tests.seeds import seeds, stride
+
+pytestmark = pytest.mark.slow
+
+PLANTED = {
+    "a rollback reorders keys": ("idioms", "rollback", Keyed, "_restore_order", lambda self: None),
+    "an await copies state objects": ("idioms", "cpython", kept_values.Packing, "_place_of", lambda self, value: None),
+    "a write leaves views cached": ("mistakes", "views", Evaluator, "invalidate", lambda self, changes: None),
+    "a record's size ignores its fields": ("mistakes", "reload", RecordType, "size", lambda self, value: 5),
+    "a private field is public": ("mistakes", "output", RecordType, "visibility_of", lambda self, name, viewing: "public"),
+    "a module may hold anything": ("sharing", "replay|reload", class_check, "changeable", lambda module: ()),
+}
+"""For each bug, the suite and the check that detect it, and the attribute that it replaces."""
+
+
+@pytest.mark.parametrize("suite", SUITES)
+@pytest.mark.parametrize("seed", seeds(range(0, 80, stride(40))))
+def test_generated_programs_pass_every_check(seed: int, suite: str) -> None:
+    SUITES[suite](seed)
+
+
+@pytest.mark.extended
+def test_most_messages_are_compared_to_their_end() -> None:
+    counts = sum(map(run_idioms, range(8)), Counter[str]())
+    assert counts["compared"] > counts["FAILED"] + counts["REFUSED"] + counts["BUDGET"]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("bug", PLANTED)
+def test_a_planted_bug_fails_a_seed_that_passes_without_it(bug: str) -> None:
+    suite, check, *replacement = PLANTED[bug]
+    remaining = list(range(100, 140))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(*replacement)
+        with pytest.raises(Violation, match=f"^({check}):"):  # noqa: PT012
+            while remaining:
+                SUITES[suite](seed := remaining.pop())
+    gc.collect()  # unloads the program that was compiled with the bug
+    SUITES[suite](seed)
