@@ -10,6 +10,8 @@ Raft and apply:
     elections.py        quiescent groups release their election slots
     heartbeat_rates.py  nodes that depend on each other exchange every heartbeat round
     busy_loops.py       an idle node does not spin
+    polling.py          a waiting node does not poll
+    completion.py       transfers and splits finish, and leave no data behind
     commands.py         each committed command runs once, and is the same on all replicas
     archive.py          the archive holds the committed log, and nodes retain entries until it does
     shelving.py         offloaded documents are in the archive
@@ -22,6 +24,7 @@ Raft and apply:
     endings.py          no document expires early
     files.py            durability and garbage collection of large files
     transfers.py        exports and imports keep every document and alarm exactly once
+    equal_histories.py  replicas that report a complete history have the same rows
     old_history.py      a truncated history stays consistent
     failure_domains.py  no shard needlessly depends on one host or zone
     shard_growth.py     a growing cluster gets one data shard per node

@@ -57,7 +57,7 @@ class Kept(Checker):
         """The history rows that each replica had when it applied a split, identified by the chain mark after each row."""
         self._unheard: set[tuple[NodeId, ShardId, ReplicaId]] = set()
         """Replicas that were unreachable while their leader waited for history."""
-        self._calm_ms = scenario.lasts_ms + CALM_AFTER_MS if scenario.faults else 0.0
+        self._calm_ms = scenario.lasts_ms + CALM_AFTER_MS if scenario.faults or scenario.aimed else 0.0
         self._deleted: set[NodeId] = set()
         """Nodes that left while no fault was active. Their directories count as deleted."""
 

@@ -28,6 +28,7 @@ class Search:
 _PRIVACY = ("documents/declaration", "documents/deploy", "documents/views", "shard/reads")
 SEARCHES = (
     Search("ordinary", 4, ("core", "raft", "session", "shard", "shardmap", "storage", "workers")),
+    Search("aimed", 2, ("core", "placement", "shard", "shardmap", "storage", "transfer")),
     Search("disasters", 2, ("archive", "core/archiving", "core/replicas", "overview", "placement", "restore")),
     Search("composed", 0, ("archive", "restore")),
     Search("fuzz", 3, ("client", "documents", "gateway", "http2", "node", "security", "transport"), "tests"),

@@ -14,6 +14,7 @@ placement.py       replica placement
 trust.py           rotation of cluster secrets
 routers.py         attaching and forgetting routers
 splits.py          shard splits
+overlaps.py        mechanisms that a fault or another mechanism interrupts at one step
 leases.py          lease-based reads
 sleeping.py        quiesced Raft groups
 archive.py         shipping to the archive, and retaining logs for it
@@ -80,6 +81,7 @@ from chaos.mutants import (
     letting_in,
     links,
     membership,
+    overlaps,
     overload,
     passing,
     placement,
@@ -122,6 +124,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *trust.MUTANTS,
     *routers.MUTANTS,
     *splits.MUTANTS,
+    *overlaps.MUTANTS,
     *leases.MUTANTS,
     *sleeping.MUTANTS,
     *archive.MUTANTS,

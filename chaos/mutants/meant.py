@@ -28,6 +28,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "trust": ("trust", "processes"),
     "routers": ("routers", "liveness"),
     "splits": (*_STATE, "configurations", "listings", "liveness"),
+    "overlaps": ("equal histories", "kept", "liveness"),
     "leases": _READS,
     "sleeping": ("elections", "quiescence", "heartbeat rates", "assertions", "liveness"),
     "archive": ("archive", "restore", "old history", "erasures", "liveness"),

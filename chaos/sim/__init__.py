@@ -89,6 +89,9 @@ Restoring a lost cluster:
 Failures that only an operator can repair:
     disasters/              runs with their own workload and checkers
 
+Faults at particular steps:
+    aimed/                  runs in which splits, moves, uploads and other mechanisms trigger the faults
+
 Large clusters:
     large/                  25 to 50 nodes that lose hosts and zones
 

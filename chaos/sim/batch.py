@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 
+from chaos.sim.aimed.draw import AIMED_MARKS, draw_aimed
 from chaos.sim.coverage import DISASTER_MARKS, MARKS
 from chaos.sim.disasters.draw import draw_composed, draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
@@ -55,6 +56,7 @@ class Suite:
 ORDINARY = Suite(draw, "", tuple(MARKS))
 DISASTERS = Suite(draw_disasters, "--disasters", DISASTER_MARKS)
 COMPOSED = Suite(draw_composed, "--composed", ("recoveries", "restores", *[action.mark for action in Action]))
+AIMED = Suite(draw_aimed, "--aimed", AIMED_MARKS)
 LARGE = Suite(draw_large, "--large", LARGE_MARKS)
 PRIVACY = Suite(draw_privacy, "--privacy", PAIRS, exhaustive=True)
 SCRIPTED = {name: Suite(partial(draw_episode, name), f"--episode {name}", ("episodes",)) for name in EPISODES}

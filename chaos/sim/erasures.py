@@ -48,7 +48,7 @@ class Erasures(Observer):
             step()
 
         self._waiting += 1
-        self.world.after(self._source.uniform(*PAUSE_MS), "call", begin)
+        self.world.pause_task(self._source.uniform(*PAUSE_MS), begin)
 
     def _create(self, key: str) -> None:
         self._orders.ask(Kind.CREATE, key, "", {}, (1, 1), partial(self._tell, key))

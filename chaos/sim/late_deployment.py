@@ -73,7 +73,7 @@ class LateDeployment(Observer):
         return bundle == BUNDLE
 
     def begin(self) -> None:
-        self.world.after(self._at_ms, "call", self._deploy)
+        self.world.pause_task(self._at_ms, self._deploy)
 
     def unfinished(self) -> list[str]:
         """Operations that still await a response."""

@@ -74,10 +74,14 @@ class Operator:
         else:
             self._begin(errand)
 
+    def voters(self, shard: ShardId) -> list[NodeId]:
+        """The nodes from which `Errand.leaving` selects."""
+        newest = self._world.consensus.configurations.newest(shard)
+        return sorted(node for replica, node in newest.places if replica in newest.voters)
+
     def _begin(self, errand: Errand) -> None:
         shard = ShardId(errand.shard)
-        newest = self._world.consensus.configurations.newest(shard)
-        members = sorted(node for replica, node in newest.places if replica in newest.voters)
+        members = self.voters(shard)
         others = [name for name in self._world.names if name not in members]
         if not others:
             return

@@ -84,7 +84,7 @@ class OperatorEdits(Observer):
 
     def _pause(self, reply: Reply) -> None:
         self._waiting += 1
-        self.world.after(self._source.uniform(*PAUSE_MS), "call", self._next)
+        self.world.pause_task(self._source.uniform(*PAUSE_MS), self._next)
 
     def _next(self) -> None:
         self._waiting -= 1

@@ -99,7 +99,7 @@ class PlacementEvents(Observer):
         world.after(placement.dies_ms, "call", self._kill_for_long, world.names[placement.dying])
         if placement.standing is not None:
             self._standing_is_set = False
-            world.after(placement.standing_ms, "call", self._set_standing)
+            world.pause_task(placement.standing_ms, self._set_standing)
 
     def _kill_for_long(self, name: NodeId) -> None:
         node = self.world.nodes[name]

@@ -26,6 +26,9 @@ def lines_of(scenario: Scenario, outcome: Outcome) -> list[str]:
     lines += [f"  {fault}" for fault in scenario.faults] or ["  none"]
     if scenario.story is not None:
         lines += ["", "story", f"  {scenario.story}"]
+    if scenario.aimed is not None:
+        lines += ["", f"triggers that fired during {', '.join(scenario.aimed.mechanisms)}"]
+        lines += [f"  {trigger}" for trigger in scenario.aimed.triggers if trigger.mark in outcome.marks]
     if scenario.large is not None:
         lines += ["", "nodes"] + [f"  {member}" for member in scenario.large.members]
     if scenario.disasters is not None:

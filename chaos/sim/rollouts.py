@@ -116,7 +116,7 @@ class RolloutRunner(Observer):
     def _plan_next(self) -> None:
         if self._done < len(self._rollout.orders):
             pause_ms, order = self._rollout.orders[self._done]
-            self.world.after(pause_ms, "call", self._give, order)
+            self.world.pause_task(pause_ms, lambda: self._give(order))
 
     def _give(self, order: Order) -> None:
         self._given.append(order)

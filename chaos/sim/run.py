@@ -40,6 +40,7 @@ from chaos.checkers.availability import Availability, availability
 from chaos.checkers.noninterference import Noninterference
 from chaos.checkers.violation import Violation
 from chaos.sim import counted_work, overload, random_documents, remains, transfers, uploading
+from chaos.sim.aimed.world import RARE_SCANS, AimedWorld
 from chaos.sim.bounds import bounded
 from chaos.sim.buggify import end_late_alarms
 from chaos.sim.connection_flood import flood_connections
@@ -137,6 +138,8 @@ def run(scenario: Scenario, *, detailed: bool = False, on_violation: Callable[[V
         with _without_garbage_collection():
             return _outcome(scenario, make_world, detailed, on_violation)
 
+    if scenario.aimed is not None:
+        return outcome_of(AimedWorld)
     if scenario.privacy is None:
         return outcome_of(World if scenario.disasters is None else DisasterWorld)
     checker = Noninterference()
@@ -168,7 +171,7 @@ def _outcome(
     detailed: bool,
     on_violation: Callable[[Violation], None] | None,
 ) -> Outcome:
-    with sealed(), bounded(scenario.bounds):
+    with sealed(), bounded(scenario.bounds if scenario.aimed is None else (*scenario.bounds, RARE_SCANS)):
         world = make_world(scenario)
         violation, checker, healed_ms = "", "", 0.0
         try:
@@ -295,6 +298,8 @@ def _run_phases(world: World) -> float:
         observer.finished()
     if scenario.restored:
         restore_archive(world)
+    if scenario.aimed is not None:
+        return healed_ms  # the remaining phases have their own workloads, and no triggers
     if has_endings(scenario):
         Endings(world).run()
     if has_purges(scenario):

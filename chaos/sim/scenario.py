@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from typing import TypeGuard
 
 from chaos.sim import greed, uploading
+from chaos.sim.aimed.plan import AimedPlan
 from chaos.sim.authored import AuthoredPlan
 from chaos.sim.bounds import PACED, PACED_SHARE, Bound, draw_bounds
 from chaos.sim.connection_flood import FLOODED
@@ -227,6 +228,7 @@ class Scenario:
     (`chaos.sim.older_code`).
     bounds: the production constants that this run overrides with smaller values.
     rollouts: staged deployments and rollbacks (`chaos.sim.rollouts`).
+    aimed: faults that the steps of running mechanisms trigger (`chaos.sim.aimed`).
     large: the hosts, zones and joins of a cluster with dozens of nodes (`chaos.sim.large`).
     disasters: failures that only an operator can recover from. Such a run has its own workload (`chaos.sim.disasters`).
     privacy: scripts that run twice with different secrets, as the only workload (`chaos.sim.privacy`).
@@ -262,6 +264,7 @@ class Scenario:
     power_cut: bool = False
     bounds: tuple[Bound, ...] = ()
     rollouts: tuple[Rollout, ...] = ()
+    aimed: AimedPlan | None = None
     large: LargePlan | None = None
     disasters: DisasterPlan | None = None
     privacy: PrivacyPlan | None = None
@@ -297,6 +300,8 @@ class Scenario:
         """The duration of faults and client operations."""
         if self.large is not None:
             return self.large.lasts_ms
+        if self.aimed is not None:
+            return self.aimed.lasts_ms
         return SAFETY_MS * (self.story.phases if self.story is not None else 1)
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from chaos.authored.steps import Step
+from chaos.sim.aimed.plan import Trigger
 from chaos.sim.disasters.plan import Disaster
 from chaos.sim.disasters.plan import Step as ComposedStep
 from chaos.sim.privacy.plan import Episode
@@ -58,6 +59,10 @@ class Shrinker:
         self._fails(replace(self.best.scenario, sites=False))
         size = -1
         while size != (size := self._size()) and self.best.runs < self._runs_max:
+            if self.best.scenario.aimed is not None:
+                marks = self.best.outcome.marks
+                self._fails(self._with_triggers([each for each in self.best.scenario.aimed.triggers if each.mark in marks]))
+                self._shrink_list(self.best.scenario.aimed.triggers, self._with_triggers)
             if self.best.scenario.disasters is not None:
                 self._shrink_list(self.best.scenario.disasters.disasters, self._with_disasters)
                 self._shrink_list(self.best.scenario.disasters.steps, self._with_composed_steps)
@@ -81,6 +86,10 @@ class Shrinker:
         assert self.best.scenario.authored is not None
         return replace(self.best.scenario, authored=replace(self.best.scenario.authored, steps=tuple(kept)))
 
+    def _with_triggers(self, kept: Sequence[Trigger]) -> Scenario:
+        assert self.best.scenario.aimed is not None
+        return replace(self.best.scenario, aimed=replace(self.best.scenario.aimed, triggers=tuple(kept)))
+
     def _with_disasters(self, kept: Sequence[Disaster]) -> Scenario:
         assert self.best.scenario.disasters is not None
         return replace(self.best.scenario, disasters=replace(self.best.scenario.disasters, disasters=tuple(kept)))
@@ -102,6 +111,7 @@ class Shrinker:
             scenario.splits_ms,
             scenario.bounds,
             scenario.rollouts,
+            scenario.aimed.triggers if scenario.aimed is not None else (),
             scenario.disasters.disasters if scenario.disasters is not None else (),
             scenario.disasters.steps if scenario.disasters is not None else (),
             scenario.privacy.episodes if scenario.privacy is not None else (),

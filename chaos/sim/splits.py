@@ -42,7 +42,7 @@ class Splits(Observer):
 
     def begin(self) -> None:
         for at_ms in self.world.scenario.splits_ms:
-            self.world.after(at_ms, "call", self._split)
+            self.world.after(at_ms, "call", self.split)
 
     def unfinished(self) -> list[str]:
         """Splits that are not yet acknowledged, executed, or known to every node."""
@@ -65,8 +65,9 @@ class Splits(Observer):
             self.world.marks["shards_divided"] += 1
             self.world.note("splits", f"shard {shard}", f"at {split.at:08x}: shard {split.child} begins behind entry {index}")
 
-    def _split(self) -> None:
-        shard = self._source.choice(self.shard_map.shards[1:])
+    def split(self, chosen: ShardId | None = None) -> None:
+        """Request the split of a shard, by default a random one."""
+        shard = self._source.choice(self.shard_map.shards[1:]) if chosen is None else self.shard_map.shard(chosen)
         names: list[Name] = [name for name in self.world.documents_of(shard.shard) if name[0] != SYSTEM_SPACE]
         hashes = sorted({key_hash(*name) for name in names})
         between = len(hashes) > 1 and self._source.random() < BETWEEN

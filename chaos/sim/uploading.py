@@ -79,7 +79,7 @@ class Uploading(Observer):
         return [f"{self._open} files are still on their way"] if self._open else []
 
     def _later(self, step: Callable[[], None]) -> None:
-        self.world.after(self._source.uniform(*PAUSE_MS), "call", step)
+        self.world.pause_task(self._source.uniform(*PAUSE_MS), step)
 
     def _ask(self, operation: Operation, then: Callable[[Reply], None], lost: Callable[[], None]) -> None:
         """Retry an operation until it gets a response. lost: called if the cluster has lost the upload."""

@@ -419,6 +419,10 @@ class World:
         self._order += 1
         heapq.heappush(self._heap, (self.now_ms + delay_ms, self._order, kind, arguments))
 
+    def pause_task(self, pause_ms: float, then: Callable[[], None]) -> None:
+        """Schedule the next step of a workload that may also take it earlier, as it does in aimed runs."""
+        self.after(pause_ms, "call", then)
+
     def run_until(self, ends_ms: float, holds: Callable[[], bool] | None = None, every_ms: float = 20.0) -> bool:
         """Run events until `ends_ms`, or until `holds` is true, which is checked every `every_ms`. Returns whether it is."""
         next_look_ms = self.now_ms

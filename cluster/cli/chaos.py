@@ -35,6 +35,9 @@ Privacy = Annotated[
         "--privacy", help="Run the privacy suite, which checks that a viewer's output does not depend on hidden values."
     ),
 ]
+Aimed = Annotated[
+    bool, typer.Option("--aimed", help="Run the aimed suite, which injects faults at the steps of splits, moves and uploads.")
+]
 Large = Annotated[bool, typer.Option("--large", help="Run the large suite, in which 25 to 50 nodes lose hosts and zones.")]
 Episode = Annotated[
     str, typer.Option("--episode", help="Scripted episode to run, such as lost-code. Seeds vary its timing.", metavar="NAME")
@@ -65,6 +68,7 @@ def sim(
     episode: Episode = "",
     privacy: Privacy = False,
     large: Large = False,
+    aimed: Aimed = False,
 ) -> Exit:
     """Simulate clusters under faults, and check their invariants.
 
@@ -84,6 +88,9 @@ def sim(
     With --large, a cluster grows to between 25 and 50 nodes while hosts and zones fail or are partitioned. Afterwards, every
     shard must be able to survive the loss of any one host or zone, if there are enough of them.
 
+    With --aimed, each seed runs three mechanisms, such as splits, replica moves and uploads. Their messages, log entries and
+    disk writes trigger faults or start other mechanisms.
+
     With FILE::CLASS, the users and checks come from a chaos test of your own document. A failing run is shrunk to the faults
     and user actions that are needed to reproduce the failure, and the command that reproduces it is printed.
 
@@ -92,7 +99,14 @@ def sim(
 
     Example: moot chaos sim --seeds 200 --jobs 2; moot chaos sim --seed 42; moot chaos sim test_cards.py::Table
     """
-    suites = {"--episode": episode, "--disasters": disasters, "--composed": composed, "--privacy": privacy, "--large": large}
+    suites = {
+        "--episode": episode,
+        "--disasters": disasters,
+        "--composed": composed,
+        "--privacy": privacy,
+        "--large": large,
+        "--aimed": aimed,
+    }
     if test and (option := next((name for name, given in suites.items() if given), "")):
         raise WrongUsage(f"{option} has its own workload and cannot be combined with a test file", next_step="omit one of them")
     if test:
@@ -106,7 +120,7 @@ def sim(
         raise WrongUsage(
             "--only and --pdb apply only when repeating one run of a test file", next_step="add FILE::CLASS and --seed"
         )
-    suite = _suite(episode, disasters=disasters, composed=composed, privacy=privacy, large=large)
+    suite = _suite(episode, disasters=disasters, composed=composed, privacy=privacy, large=large, aimed=aimed)
     if seed is not None:
         return _one(seed, suite)
     from chaos.sim.batch import sweep
@@ -136,9 +150,13 @@ def sim(
     return Exit.NO if totals.failures or incomplete else Exit.DONE
 
 
-def _suite(episode: str, *, disasters: bool, composed: bool, privacy: bool, large: bool) -> Suite:
-    from chaos.sim.batch import COMPOSED, DISASTERS, LARGE, ORDINARY, PRIVACY, ROUTINES, SCRIPTED
+def _suite(episode: str, *, disasters: bool, composed: bool, privacy: bool, large: bool, aimed: bool) -> Suite:
+    from chaos.sim.batch import AIMED, COMPOSED, DISASTERS, LARGE, ORDINARY, PRIVACY, ROUTINES, SCRIPTED
 
+    if aimed and (disasters or composed or episode or privacy or large):
+        raise WrongUsage("--aimed cannot be combined with another suite", next_step="omit one of the options")
+    if aimed:
+        return AIMED
     if composed and (disasters or episode or privacy or large):
         raise WrongUsage("--composed cannot be combined with another suite", next_step="omit one of the options")
     if large and (disasters or episode or privacy):
@@ -204,6 +222,7 @@ def shrink(
     episode: Episode = "",
     privacy: Privacy = False,
     large: Large = False,
+    aimed: Aimed = False,
 ) -> None:
     """Shrink a failing seed to the faults and calls that are needed to reproduce the failure.
 
@@ -222,7 +241,7 @@ def shrink(
 
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
-    suite = _suite(episode, disasters=disasters, composed=composed, privacy=privacy, large=large)
+    suite = _suite(episode, disasters=disasters, composed=composed, privacy=privacy, large=large, aimed=aimed)
     if mutant and not suite.option:
         suite = MUTANTS[mutant].reach.suite
     scenario = suite.draw(seed)
@@ -244,6 +263,7 @@ def shrink(
             if after.disasters
             else [],
             "episodes": [str(each) for each in after.privacy.episodes] if after.privacy else [],
+            "triggers": [str(each) for each in after.aimed.triggers] if after.aimed else [],
             "before": {"faults": len(before.faults), "work": len(before.work)},
         }
     )
