@@ -5,12 +5,13 @@ from __future__ import annotations
 import threading
 from dataclasses import replace
 from pathlib import Path
+from pkgutil import resolve_name
 from types import SimpleNamespace
 
 import pytest
 
 from chaos.detection import simulation
-from chaos.detection.catalog import Fault, candidates, read_catalog
+from chaos.detection.catalog import DRAWS, Fault, candidates, read_catalog
 from chaos.detection.checkout import COPIED, Checkout, Run
 from chaos.detection.generated import Selection
 from chaos.detection.journal import Journal
@@ -59,11 +60,12 @@ def test_draws_are_disjoint_and_independent_of_the_catalogs_order():
     assert candidates(FAULTS[::-1], 1) == candidates(FAULTS, 1)
 
 
-def test_the_first_draw_is_complete_and_omits_only_what_exists():
-    undos = [undo for undo in sample(candidates(read_catalog(), 1)).values() if not undo.obsolete]
+@pytest.mark.parametrize("draw", DRAWS)
+def test_a_draw_is_complete_and_omits_only_what_exists(draw):
+    undos = [undo for undo in sample(candidates(read_catalog(), draw)).values() if not undo.obsolete]
     assert len(undos) == SAMPLE_SIZE
     for name in {name for undo in undos for name in undo.without} - set(SCRIPTED):
-        assert (ROOT / name.partition("::")[0]).exists() or hasattr(phases, name.removeprefix("chaos.sim.run."))
+        assert (ROOT / name.partition("::")[0]).exists() or callable(resolve_name(name))
 
 
 def test_only_an_obsolete_bug_is_replaced_by_the_next(tmp_path):
