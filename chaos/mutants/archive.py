@@ -211,4 +211,4 @@ def release_forgotten(patch: Patch) -> None:
 
 @mutant("only the newest archived object of a document's history is read", ARCHIVED_HISTORY)
 def older_history_objects_unread(patch: Patch) -> None:
-    original = patch.set(archived_history, "joined", lambda names, until: original(names, until)[-1:])
+    original: Any = patch.set(archived_history, "joined", lambda names, until: original(names, until)[-1:])

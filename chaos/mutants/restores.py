@@ -500,7 +500,7 @@ def ownership_assumed(patch: Patch) -> None:
 
 @mutant("a message's cause names the entry before the one that sent it", _in("payment-in-flight"), checker="states")
 def cause_one_entry_early(patch: Patch) -> None:
-    before = patch.set(causes, "cause_at", lambda cache, index: before(cache, max(0, index - 1)))
+    before: Any = patch.set(causes, "cause_at", lambda cache, index: before(cache, max(0, index - 1)))
 
 
 @mutant("an urgent base waits for the one that is already scheduled", _in("restore-after-heal"), checker="repairs")

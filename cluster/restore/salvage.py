@@ -52,8 +52,8 @@ def salvage(archive: Archive, catalog: Catalog, system: SystemDocument) -> Layou
 
     The cuts of the catalog must reflect only the target time. Raises ArchiveDamaged.
     """
-    sources = dict(ArchivedRanges(catalog, system.ranges).complete(catalog.cuts))
-    chosen = _newest_by_start(list(_candidates(archive, ProvenRanges(catalog), sources)))
+    complete = dict(ArchivedRanges(catalog, system.ranges).complete(catalog.cuts))
+    chosen = _newest_by_start(list(_candidates(archive, ProvenRanges(catalog), complete)))
     if chosen is None:
         return None
     decided, newest = system.metadata.shard_map, catalog.pasts()[0]

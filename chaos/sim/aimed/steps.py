@@ -26,7 +26,8 @@ from cluster.ids import NodeId, ShardId
 from cluster.raft.configuration import TAG
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message
 from cluster.session.operations import Kind, Operation
-from cluster.shard.messages.ready import AnswerItem, AppliedItem, BulkLaneItem, CloseItem, GrantItem, RaftItem, RaftLaneItem
+from cluster.shard.messages.divergence import AppliedItem
+from cluster.shard.messages.ready import AnswerItem, BulkLaneItem, CloseItem, GrantItem, RaftItem, RaftLaneItem
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, LogCommand, decode_entry
 from cluster.shard.system.program import _CHANNELS
 from cluster.shardmap.map import SYSTEM_SPACE
