@@ -732,3 +732,8 @@ _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True, extra_m
     overlap_episodes.zombie_child_as_last_resort
 )
 _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.zombie_range_after_erasure)
+_episode(nodes=5, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.zombie_state_before_erasure)
+_episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=25_000.0)(overlap_episodes.zombie_unrecorded_shard_id)
+_episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(upgrade_episodes.zombie_upgrade_isolation)
+_episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=10_000.0)(overlap_episodes.zombie_sibling_erasure)
+_episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.zombie_unknown_child)

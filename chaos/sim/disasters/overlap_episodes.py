@@ -11,13 +11,15 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.archive.names import BASES, LOGS
+from cluster.archive.erased import parse_erased_name
+from cluster.archive.names import BASES, ERASED, LOGS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import plan_restore
 from cluster.restore.restore_source import Base
-from cluster.shardmap.hashing import key_hash
+from cluster.restore.survivors import ArchiveSource
+from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -428,6 +430,127 @@ async def zombie_range_after_erasure(stage: Stage) -> None:
     for latest in (True, False):
         if not plan_restore(world.stores.archive_of(world.machines.cluster), latest=latest).omits(DocumentId(SPACE, LAST_KEY)):
             raise Violation("archives", f"a restore brings back the erased history of {LAST_KEY} from a stale range")
+    stage.resume_uploads(*world.names)
+
+
+async def zombie_state_before_erasure(stage: Stage) -> None:
+    """A parent erases a history after a gap, and keeps its quorum. Its lost child is recovered from before the gap."""
+    world = stage.world
+    await elect_and_archive(stage, system=N2)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.stall_uploads(*world.names)
+    await stage.cut_log(PARENT)
+    await stage.erase_history(LAST_KEY)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N4)
+    await stage.move(child, N2, N5)
+    await stage.elect(PARENT, N2)
+    stage.stall_uploads(N2, prefix=BASES)
+    await stage.housekeep()
+    stage.destroy(N3, N4, N5)
+    plan = await stage.dry_run(N3, N4, N5, only=frozenset(), archive=True)
+    archive = world.stores.archive_of(world.machines.cluster)
+    kept = next(each.kept for each in plan.shards if each.shard == child)
+    lost = [note for note in map(parse_erased_name, archive.names(ERASED)) if note and (note.line, note.entry) > kept]
+    if lost and not ArchiveSource(archive, {PARENT: 0, child: MIDDLE}).lost_erasures(plan):
+        raise Violation("archives", f"a recovery brings back the erased history of {LAST_KEY} without a warning")
+    stage.resume_uploads(*world.names)
+
+
+async def zombie_sibling_erasure(stage: Stage) -> None:
+    """A recovered child ships its parent's erasure again. The document is in a sibling that is restored from before it."""
+    world = stage.world
+    at, key = sorted((key_hash(SPACE, each), each) for each in KEYS)[-2]
+    await elect_and_archive(stage, system=N2)
+    await stage.demote_followers(SYSTEM_SHARD)
+    await stage.elect(PARENT, N3)
+    await stage.ship()
+    stage.stall_uploads(*world.names, prefix=BASES)
+    older = stage.archived_logs(N3)
+    await stage.erase_history(key)
+    await stage.ship()
+    stage.stall_uploads(N3)
+    child = await stage.split(PARENT, LAST_HASH)
+    await stage.move(child, N1, N4)
+    await stage.move(child, N2, N5)
+    stage.destroy(N3, N4, N5)
+    await stage.try_recovery(N3, N4, N5)
+    sibling = await stage.split(PARENT, at)
+    stage.resume_uploads(*world.names)
+    await base_of(stage, child)
+    while not any(each.end.end == at for each in _bases(stage, PARENT)):
+        await stage.write([stage.key_in(PARENT)], times=8)
+        await stage.housekeep()
+    archive, objects = world.stores.archive_of(world.machines.cluster), world.stores.bucket.objects
+    entry = min(note.entry for note in map(parse_erased_name, archive.names(ERASED)) if note)
+    later = [each for each in _bases(stage, PARENT) if each.end.through >= entry and each.end.end > at]
+    ends = tuple([each.name.end for each in (*later, *_bases(stage, sibling))])
+    logs = set(stage.archived_logs(N3)).difference(older)
+    missing = {path: objects.pop(path) for path in list(objects) if path in logs or path.endswith(ends)}
+    plan = plan_restore(archive, latest=True, before_gaps=True)
+    owner = next(each.shard for each in plan.others if each.start <= at < each.end)
+    if plan.pasts[owner].last < entry and not plan.omits(DocumentId(SPACE, key)):
+        raise Violation("archives", f"a restore brings back the erased history of {key}, because shard {child} has the erasure")
+    objects.update(missing)
+
+
+async def zombie_unknown_child(stage: Stage) -> None:
+    """A child outlives its parent's recovery. The next survivor does not know it, and loads the parent's stale range."""
+    world = stage.world
+    await elect_and_archive(stage, system=N4)
+    await stage.demote_followers(SYSTEM_SHARD)
+    await stage.move(PARENT, N1, N5)
+    await stage.ship()
+    stage.partition(N6)
+    stage.ignore_metadata(N6)
+    stage.stall_uploads(N2, N4)
+    shared = (await stage.leader(PARENT)).core.replicas[PARENT].applied
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N5, N1)
+    await stage.elect(child, N1)
+    await stage.demote_followers(child)
+    await base_of(stage, child)
+    stage.destroy(N2, N3, N5)
+    stage.partition(N6)
+    stage.stall_uploads(N1, prefix=BASES)
+    await stage.try_recovery(N2, N3, N5)
+    await stage.write()
+    await stage.erase_history(LAST_KEY)
+    await stage.ship()
+    stage.destroy(N1, N4)
+    stage.restart(N6)
+    plan = await stage.dry_run(N1, N4, only=frozenset(), archive=True)
+    if child not in [each.shard for each in plan.shards]:
+        if not any(f"entries of shard {child}" in each.caution for each in plan.shards):
+            raise Violation("losses", f"a recovery silently omits the archived commands of shard {child}")
+        if not ArchiveSource(world.stores.archive_of(world.machines.cluster), {PARENT: 0}).lost_erasures(plan):
+            raise Violation("archives", f"a recovery brings back the erased history of {LAST_KEY} without a warning")
+        world.journals.agreed((MIDDLE, HASH_SPACE), (0, shared))  # the simulated operator reads no warnings
+    await stage.try_recovery(N1, N4)
+
+
+async def zombie_unrecorded_shard_id(stage: Stage) -> None:
+    """A recovery loads a child whose ID is lost, and a split follows. The next recovery knows only that child."""
+    world = stage.world
+    await elect_and_archive(stage, system=N3)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.partition(N5)
+    stage.ignore_metadata(N5)
+    for shard in (SYSTEM_SHARD, PARENT):
+        stage.ignore_invitations(N5, shard)
+    await stage.traffic.retry_upgrades()  # so that N4 has the longer log
+    await stage.ship()
+    stage.partition(N4)
+    stage.stall_uploads(*world.names)
+    await stage.elect(await stage.split(PARENT, MIDDLE), N3)
+    await _unlogged_base(stage)
+    stage.destroy(N1, N2, N3)
+    await stage.try_recovery(N1, N2, N3)
+    await stage.split(PARENT, MIDDLE // 2)
+    stage.destroy(N4)
+    stage.restart(N5)
+    await stage.try_recovery(N4)
+    await stage.split(PARENT, MIDDLE // 4)
     stage.resume_uploads(*world.names)
 
 

@@ -6,6 +6,7 @@ differs only in the version that it reports and in its survey for a recovery.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
@@ -18,6 +19,7 @@ from cluster.archive.names import BASES
 from cluster.core.replicas.halts import HALTS_PROTOCOL_VERSION
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.admin.context import Row
+from cluster.overview.calls import ask_one
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import plan_restore
 from cluster.shardmap.hashing import key_hash
@@ -82,6 +84,37 @@ async def upgrade_isolation_after_padding(stage: Stage) -> None:
     await until(lambda: any(number and line.bases for number, line in read_catalog(archive).lines.of(FIRST).items()))
     stage.stall_uploads(*world.names, prefix=BASES)
     await _restore_and_check(stage, *await _isolate_beside_old_node(stage, old=N4))
+
+
+async def zombie_upgrade_isolation(stage: Stage) -> None:
+    """Two recoveries fork at the same entry. The archived metadata has only the first, and an isolation in its timeline."""
+    world = stage.world
+    await elect_and_archive(stage, system=N4)
+    await stage.demote_followers(SYSTEM_SHARD)
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    await stage.ship()
+    stage.stall_uploads(*world.names, prefix=BASES)
+    stage.ignore_invitations(N1, FIRST)
+    _survey_as_old_node(stage, N2)
+    freeze = partial(ask_one, world.machines.places[0], "FreezePlacement")
+    await freeze(frozen=True)  # a new member that has not halted would block the isolation
+    stage.destroy(N3)
+    await stage.try_recovery(N3)
+    await _isolate_beside_old_node(stage, old=N2)
+    await stage.housekeep()
+    (isolated,) = world.nodes[N4].core.metadata.current.isolated
+    stage.stall_uploads(N4)
+    stage.destroy(N2)
+    await stage.try_recovery(N2, N3)
+    while world.nodes[N1].core.replicas[FIRST].applied <= isolated.index:
+        await stage.write()
+    await stage.ship()
+    plan = plan_restore(world.stores.archive_of(world.machines.cluster), latest=True)
+    if plan.pasts[FIRST].lineage.line > 1 and plan.metadata.isolated:
+        raise Violation("losses", f"a restore applies the isolation in entry {isolated.index} to another timeline")
+    stage.resume_uploads(*world.names)
+    await freeze(frozen=False)
 
 
 def _survey_as_old_node(stage: Stage, name: NodeId) -> None:
