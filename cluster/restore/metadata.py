@@ -217,5 +217,7 @@ def _isolated_in(
                 is_in_log = shard == each.shard and each.index <= past.point
             else:
                 is_in_log = segment.shard == each.shard
-            if is_in_log and past.lineage.until(each.index).fork in (own[-1:] or inheritable):
+            lineage = past.lineage.until(each.index)
+            # The metadata records isolations only while release 0.3 is admitted, which ends once a timeline's number is stored.
+            if is_in_log and not lineage.lines and lineage.fork in (own[-1:] or inheritable):
                 yield shard, each
