@@ -213,7 +213,7 @@ def _erased_before_split(archive: Archive, lines: LogLineages, layout: Layout, c
     ancestors = {each.shard for each in layout.shards if source.start <= each.start < child.start}
     ancestors |= {layout.sources[each].shard for each in ancestors}
     end = past.lineage.line, past.last
-    return lost_erasures(archive, lines, lambda note: note.shard not in ancestors or (note.line, note.entry) <= end)
+    return lost_erasures(archive, lines, lambda note: (note.line, note.entry) <= end, ancestors)
 
 
 def inherited_erasures(lines: LogLineages, restored: Sequence[tuple[Shard, RestoreSource]]) -> dict[ErasedName, Erasure]:
@@ -241,21 +241,28 @@ def last_history_erasure(entries: Iterable[LogSegment]) -> LogIndex | None:
     return max(found, default=None)
 
 
-def lost_erasures(archive: Archive, lines: LogLineages, is_kept: Callable[[ErasedName], bool]) -> dict[ErasedName, bytes]:
+def lost_erasures(
+    archive: Archive, lines: LogLineages, is_kept: Callable[[ErasedName], bool], shards: Set[ShardId] | None = None
+) -> dict[ErasedName, bytes]:
     """Return the archived erasures that are not kept, each with the hash of its document. Raises ArchiveDamaged.
 
     After a recovery, a shard ships entries again in its new timeline, possibly including its parent's. One erasure can
     therefore have several names with the same index, offset and hash. It is kept if any of them is.
+
+    shards: if given, only the erasures of these shards are returned.
     """
     hashes = {note: hash_of(archive.cluster, erasure.document) for note, erasure in _logged(lines).items()}
     named = {name: note for name in archive.names(ERASED) if (note := parse_erased_name(name)) and note not in hashes}
     lost = {note for note in (*hashes, *named.values()) if not is_kept(note)}
-    places = {(note.entry, note.offset) for note in lost}
+    selected = {note for note in lost if shards is None or note.shard in shards}
+    places = {(note.entry, note.offset) for note in selected}
     wanted = [name for name, note in named.items() if (note.entry, note.offset) in places]
     read = sound(archive.each(wanted, lambda name, body: decode_erased(name, body, archive.cluster)))
     hashes |= {named[name]: hashed for name, hashed in read}
     kept = {(note.entry, note.offset, hashed) for note, hashed in hashes.items() if note not in lost}
-    return {note: hashed for note, hashed in hashes.items() if (note.entry, note.offset, hashed) not in kept}
+    return {
+        note: hashed for note, hashed in hashes.items() if note in selected and (note.entry, note.offset, hashed) not in kept
+    }
 
 
 def _logged(lines: LogLineages) -> dict[ErasedName, Erasure]:
