@@ -265,6 +265,11 @@ def lost_erasures(
     }
 
 
+def erased_key_hashes(lines: LogLineages) -> dict[ErasedName, int]:
+    """Return the key hash of the document of each erasure in the archived log."""
+    return {note: key_hash(*erasure.document) for note, erasure in _logged(lines).items()}
+
+
 def _logged(lines: LogLineages) -> dict[ErasedName, Erasure]:
     """Return the erasures in the archived log, keyed by the names of their markers."""
     segments = [segment for line in lines.values() for segment in line.segments]

@@ -18,9 +18,9 @@ from cluster.placement.surveys import UNKNOWN_TERM, ArchivedHistory, SurvivingRe
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.dependencies import Lacks, Load
-from cluster.restore.erased import lost_erasures
+from cluster.restore.erased import erased_key_hashes, lost_erasures
 from cluster.restore.fallback import fall_back
-from cluster.restore.overlaps import Overlaps, successors_of
+from cluster.restore.overlaps import Overlaps, has_taken_over, successors_of
 from cluster.restore.provenance import Provenance
 from cluster.restore.restore_source import Base, LogSegment, RestoreSource
 from cluster.restore.sources import NEVER, ArchivedRanges
@@ -128,29 +128,54 @@ class ArchiveSource:
         """Return the plan with a warning about each archived shard that has entries but no known hash range.
 
         The parent of such a shard is unknown, so the warning is added to every planned shard that is not in a later timeline.
-        A shard that the plan revives after a recovery abandoned it gets a warning too.
+        A shard that the plan revives after a recovery abandoned it gets a warning too, as does a range that may be stale.
         """
         placed = self._known.union(each.shard for each in self.histories)
-        shards = list(plan.shards)
+        shards = [self._name_unknown_children(each) for each in plan.shards]
         for (shard, number), line in sorted(self._catalog.lines.items()):
             last = max([each.last for each in line.segments if each.first <= each.last], default=0)
             if last and shard not in placed:
                 caution = (
                     f"the archive has entries of shard {shard} up to {last}, which may belong to this range and will be lost"
                 )
-                shards = [each.warned(caution) if each.end and each.kept[0] <= number else each for each in shards]
+                shards = [each.warned(caution) if each.end and self._proven_line(each) <= number else each for each in shards]
         successors = {history.shard: successor for history, successor in self._successors.items()}
         for place, order in enumerate(shards):
             if (later := successors.get(order.shard)) is not None and order.kept[0] < later.line:
                 shards[place] = order.warned(f"an earlier recovery gave this range to shard {later.shard}: {_LOST_SINCE}")
         return replace(plan, shards=tuple(shards))
 
+    def _name_unknown_children(self, order: ShardRecovery) -> ShardRecovery:
+        """Warn of the shards that no survivor knows, and of whose ranges the source may have only a stale copy."""
+        source = order.archived
+        if order.origin is not Origin.ARCHIVE or source is None:
+            return order
+        unknown = [each for each in self.histories if each.shard not in self._known]
+        inside = [each for each in Overlaps(unknown).within(source) if each.start < order.end and order.start < each.end]
+        for child in {each.shard: each for each in sorted(inside, key=lambda each: each.recency)}.values():
+            if not has_taken_over(self.archive, self._pasts[source], child):
+                has = f"the archive has entries of shard {child.shard} in this range, up to {child.last_index}"
+                order = order.warned(f"{has}: they are lost")
+        return order
+
+    def _proven_line(self, order: ShardRecovery) -> int:
+        """Return the newest timeline in which a source certainly owned its whole range (`cluster.restore.overlaps`)."""
+        if order.origin is not Origin.ARCHIVE or order.archived is None:
+            return order.kept[0]
+        past = self._pasts[order.archived]
+        return past.lineage.until(past.point).line
+
     def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:
         """Return the archived erasures that a plan does not keep, whose data therefore reappears. Raises Unavailable."""
         orders = {each.shard: each for each in plan.shards if each.shard != SYSTEM_SHARD}
-        oldest = min([each.kept[0] for each in orders.values()], default=math.inf)
+        oldest = min(map(self._proven_line, orders.values()), default=math.inf)
+        hashes = erased_key_hashes(self._catalog.lines)
+        from_ancestors = [each for each in orders.values() if each.origin is not Origin.NOTHING and each.log_start < each.start]
 
         def is_kept(note: ErasedName) -> bool:
+            at = hashes.get(note, HASH_SPACE)
+            if any(each.start <= at < each.end and each.kept < (note.line, note.entry) for each in from_ancestors):
+                return False  # the shard that logged the erasure may keep it, but no longer has the document
             order = orders.get(note.shard)
             if order is None:  # the shard has a quorum, or this or an earlier recovery lost its split
                 return note.shard in self._known or note.line < oldest
