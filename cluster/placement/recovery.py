@@ -140,8 +140,11 @@ def _next_block(sources: Sources, survivors: Sequence[Survey], fenced: frozenset
     """
     unrecorded = fenced.difference(*[survey.removed for survey in survivors])
     recorded = max([sources.ceilings.next_shard if sources.ceilings else 0, *sources.reported])
-    block = max(recorded // SHARD_IDS_SKIPPED + len(unrecorded), sources.next_shard // SHARD_IDS_SKIPPED + 1)
-    return block * SHARD_IDS_SKIPPED
+    # An earlier round may have loaded shards with IDs from this recovery's own block.
+    unmapped = set(sources.held).difference(sources.reported, sources.archived)
+    own = [shard for shard in unmapped if all(each.loaded for each in sources.replicas(shard).values())]
+    block = max(recorded // SHARD_IDS_SKIPPED + len(unrecorded), sources.next_shard_without(own) // SHARD_IDS_SKIPPED + 1)
+    return max(block * SHARD_IDS_SKIPPED, sources.next_shard)
 
 
 def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tuple[ShardId, ...]:

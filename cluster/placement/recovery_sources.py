@@ -132,7 +132,11 @@ class Sources:
     @property
     def next_shard(self) -> ShardId:
         """The lowest ID above those that are known to have been allocated, or that a recovery has skipped."""
-        highest = max([*self.holders, *self.starts, *self._replicas, *self.archived], default=0)
+        return self.next_shard_without(())
+
+    def next_shard_without(self, ignored: Iterable[ShardId]) -> ShardId:
+        """Like `next_shard`, as if these shards did not exist."""
+        highest = max({*self.holders, *self.starts, *self._replicas, *self.archived}.difference(ignored), default=0)
         return ShardId(max(highest + 1, self.ceilings.next_shard if self.ceilings else 0))
 
     def replicas(self, shard: ShardId) -> Mapping[NodeId, SurvivingReplica]:
