@@ -30,6 +30,7 @@ from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import sort
 from cluster.documents.sandbox import date_formats, formatting, moments, text_encodings
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, PREFIX, TYPES_BY_GUARD, ChargingAlias, name_of
+from cluster.documents.sandbox.constants import check_mutable, mutator
 from cluster.documents.sandbox.costs import (
     COMPARED_PER_STEP,
     FREE_TYPES,
@@ -41,7 +42,7 @@ from cluster.documents.sandbox.costs import (
     is_small,
 )
 from cluster.documents.sandbox.format_1 import named_as_in_format_1
-from cluster.documents.sandbox.instrument import AMBIENT_METHODS, IMPORTING_METHODS, METHODS_SINCE_4
+from cluster.documents.sandbox.instrument import AMBIENT_METHODS, IMPORTING_METHODS, METHODS_SINCE_4, MUTATORS
 from cluster.documents.sandbox.iteration import charge_copy, list_of
 from cluster.documents.sandbox.messages import arguments_of
 from cluster.documents.sandbox.operators import bounded, contains
@@ -198,7 +199,8 @@ def attribute_of(value: Any, name: str) -> Any:
     """Return `value.name` for a name that is computed at run time, and that instrumentation therefore has not seen."""
     if name in CHECKED_NAMES and METER.semantics >= PORTABLE_SINCE:
         value = owner_of(TYPES_BY_GUARD.get(value, value) if value.__class__ is FunctionType else value, name)
-    return guarded_method(value, name)
+    found = guarded_method(value, name)
+    return mutator(found) if name in MUTATORS and METER.semantics >= 4 else found
 
 
 def _inherits_guard(kind: type, name: str) -> bool:
@@ -271,6 +273,8 @@ def _linear(name: str, kinds: tuple[type, ...] = (str, bytes), share: int = ITEM
 
     def guarded(value: Any, /, *arguments: Any) -> Any:
         charge(1 + len(value) // share)
+        if name == "reverse":
+            check_mutable(value)
         if strips and arguments and isinstance(arguments[0], kinds) and METER.semantics >= 4:  # each character is looked up
             charge(len(arguments[0]) // COMPARED_PER_STEP * (1 + len(value) // COMPARED_PER_STEP))  # type: ignore[arg-type]
         return getattr(kinds[0] if isinstance(value, kinds[0]) else kinds[1], name)(value, *arguments)

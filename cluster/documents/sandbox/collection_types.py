@@ -14,6 +14,7 @@ from cluster.documents.meter import METER, charge, charge_items, charge_visited
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import is_totally_ordered, sort
 from cluster.documents.sandbox.builtin_methods import guarded_method
+from cluster.documents.sandbox.constants import check_mutable
 from cluster.documents.sandbox.costs import COMPARED_PER_STEP, charge_hash, charge_traversal
 from cluster.documents.sandbox.instrument import KEYED_METHODS
 from cluster.documents.sandbox.iteration import Lazy, list_of
@@ -156,6 +157,8 @@ def _keyed(native: Callable[..., Any]) -> Callable[..., Any]:
 
     def method(self: Any, /, *arguments: Any, **named: Any) -> Any:
         charge_hash(arguments[0] if arguments else named.get("key"))
+        if native is not dict.get:
+            check_mutable(self)
         return native(self, *arguments, **named)
 
     return method

@@ -2,6 +2,7 @@
 
 They are read like ordinary containers, and anything computed from them is an ordinary list, dictionary or set. Instrumentation
 passes each value that a module or class assigns through `constant`. While the modules load, decorators may still add entries.
+An unbound method, as in `list.append(CONSTANT, 1)`, bypasses these classes, so instrumentation passes it through `mutator`.
 
 A module may also hold an object without attributes, such as a rule that has only methods. `seal` prevents it from gaining any.
 """
@@ -9,7 +10,7 @@ A module may also hold an object without attributes, such as a rule that has onl
 from __future__ import annotations
 
 from collections.abc import Callable
-from types import FunctionType
+from types import FunctionType, MethodDescriptorType, WrapperDescriptorType
 from typing import Any, Final, NoReturn
 
 from cluster.documents.meter import METER
@@ -63,6 +64,14 @@ class ConstantSet(PlainSet[Any]):
     discard = remove = pop = clear = update = difference_update = intersection_update = _refuse
     symmetric_difference_update = __ior__ = __iand__ = __isub__ = __ixor__ = _refuse
 
+    def __setattr__(self, name: str, items: dict[Any, None]) -> None:
+        # The storage itself is constant, because the unbound methods of several classes would write to it.
+        if METER.semantics >= 4:
+            if hasattr(self, name):
+                check_mutable(self)
+            items = ConstantDict(items)
+        super().__setattr__(name, items)
+
     def _of(self, items: dict[Any, None]) -> PlainSet[Any]:
         made: PlainSet[Any] = PlainSet()
         made._items = items
@@ -71,6 +80,40 @@ class ConstantSet(PlainSet[Any]):
 
 ORDINARY: Final[dict[type, type]] = {ConstantList: list, ConstantDict: dict, ConstantSet: PlainSet}
 """The types that authors see in place of these classes."""
+_UNBOUND: Final = frozenset({MethodDescriptorType, WrapperDescriptorType})
+
+
+def check_mutable(value: object) -> None:
+    """Raise TypeError for a constant, before a method of its base class changes it."""
+    if type(value) in ORDINARY and METER.semantics >= 4 and not METER.loads:
+        _refuse()
+
+
+def mutator(method: Any) -> Any:
+    """Return an attribute such as `value.append`. If it is an unbound built-in method, the result rejects constants."""
+    return _checking(method) if type(method) in _UNBOUND else method
+
+
+def _checking(method: Callable[..., Any]) -> Callable[..., Any]:
+    def checked(receiver: Any, /, *arguments: Any, **named: Any) -> Any:
+        check_mutable(receiver)
+        return method(receiver, *arguments, **named)
+
+    checked.__name__ = method.__name__
+    return checked
+
+
+class _NotUnbound(type):
+    """The metaclass of `NotUnbound`."""
+
+    def __instancecheck__(cls, value: object) -> bool:
+        return type(value) not in _UNBOUND
+
+
+class NotUnbound(str, metaclass=_NotUnbound):
+    """A pattern for anything but an unbound built-in method. Like `str`, it passes the whole subject to its subpattern."""
+
+    __slots__ = ()
 
 
 ALIASES: Final[dict[Any, type]] = {}
