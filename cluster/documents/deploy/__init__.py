@@ -24,6 +24,7 @@ Helpers of these stages:
     patterns.py           rejects `case` patterns that would capture a method of a built-in type
     registries.py         identifies code that runs only at load time and may therefore fill a registry
     outline.py            reduces a module with findings to its declarations, so that they can be checked too
+    freezing.py           makes defaults and class variables constant
     mutable_globals.py    detects module-level state that could change between commands
     immutable_records.py  identifies records that are never mutated and may therefore be aliased in the state
     unstored.py           identifies mutations of records that are not yet part of the state

@@ -13,6 +13,8 @@ from collections.abc import Callable
 from types import FunctionType, MethodDescriptorType, WrapperDescriptorType
 from typing import Any, Final, NoReturn
 
+from msgspec import Struct, structs
+
 from cluster.documents.meter import METER
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.sandbox.ordered_sets import PlainSet
@@ -156,7 +158,7 @@ def seal(value: Any) -> None:
         sealed: dict[int, Any] = {}
 
         def set_attribute(self: Any, name: str, new: Any) -> None:
-            if id(self) in sealed:
+            if id(self) in sealed or is_frozen(self):
                 _refuse()
             super(kind, self).__setattr__(name, new)
 
@@ -168,3 +170,29 @@ def seal(value: Any) -> None:
 def is_sealed(kind: type) -> bool:
     """Return whether a class has sealed instances."""
     return _SEALED in vars(kind)
+
+
+_FROZEN: Final = "_moot_frozen_objects"
+"""The class attribute that holds the instances that `freeze_object` has frozen, by id."""
+
+
+def freeze_object(value: Any, attributes: dict[str, Any]) -> None:
+    """Give an author's object its final attributes. Other instances of its class are unaffected."""
+    kind = type(value)
+    assign: Callable[[Any, str, Any], None] = structs.force_setattr if isinstance(value, Struct) else object.__setattr__
+    for name, attribute in attributes.items():
+        assign(value, name, attribute)
+    if _FROZEN not in vars(kind):
+        setattr(kind, _FROZEN, {})
+        for name in ("__setattr__", "__delattr__"):
+            setattr(kind, name, _unless_frozen(getattr(kind, name)))
+    vars(kind)[_FROZEN][id(value)] = value
+
+
+def _unless_frozen(native: Callable[..., None]) -> Callable[..., None]:
+    return lambda value, *given: _refuse() if is_frozen(value) else native(value, *given)
+
+
+def is_frozen(value: object) -> bool:
+    """Return whether `freeze_object` has frozen this object."""
+    return id(value) in vars(type(value)).get(_FROZEN, ())

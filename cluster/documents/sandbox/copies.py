@@ -64,6 +64,23 @@ def deepcopy(x: Any) -> Any:
     return made
 
 
+class CopiedVariable:
+    """A class variable whose value has no constant form, such as a Counter. Each command that reads it gets its own copy."""
+
+    __slots__ = ("original",)
+
+    def __init__(self, original: Any) -> None:
+        self.original = original
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        if not METER.runs:
+            return deepcopy(self.original)
+        key = (id(self), "copy")
+        if key not in METER.kept:
+            METER.kept[key] = (self, deepcopy(self.original))
+        return METER.kept[key][1]
+
+
 def _copied(value: Any, of_part: Callable[[Any], Any]) -> Any:
     """Return a copy whose children are `of_part(part)`."""
     copying, made = _copying(value, {}, {}), None
