@@ -42,7 +42,7 @@ from cluster.documents.runtime import Invocation
 from cluster.documents.sandbox.flows import AGAIN, MACHINE
 from cluster.documents.sandbox.iteration import list_of
 from cluster.documents.state import Dict, FieldSpec, Record, field_spec
-from cluster.documents.state.quoting import quoted
+from cluster.documents.state.quoting import abridged
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
@@ -294,8 +294,8 @@ class DocumentFlows:
                 running.results[place] = below.result
             return below.id
         if not isinstance(part, Wait):
-            given = quoted(part)
-            raise TypeError(f"a flow waits for ctx.ask, ctx.sleep, ctx.send, another flow, or several of them, not {given}")
+            given = abridged(part)
+            raise TypeError(f"a flow waits for ctx.ask, ctx.sleep, ctx.send, another flow, or several of them, not {given!r}")
         self._check_free(part, running.waits)
         return part.id
 

@@ -13,13 +13,14 @@ from collections import deque
 from collections.abc import Set
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from types import NoneType
-from typing import Any, Final, TypeVar
+from types import MappingProxyType, NoneType
+from typing import Any, Final, TypeVar, get_args
 from uuid import UUID
 
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
 from cluster.documents.state import Dict, List, Record, Table
+from cluster.documents.state.large_values import TYPE_EXPRESSIONS
 from cluster.documents.state.scalars import DECIMAL_DIGITS_MAX
 from cluster.ids import Position, Principal
 
@@ -46,6 +47,7 @@ SCALAR_TYPES: Final = frozenset(
 TIME_TYPES: Final = frozenset({datetime, time})
 FREE_TYPES: Final = SCALAR_TYPES - TIME_TYPES
 """The types whose values never cost steps to compare or hash."""
+_WRAPPERS: Final = (MappingProxyType, *TYPE_EXPRESSIONS)
 
 
 def charge_compare(value: T) -> T:
@@ -153,6 +155,8 @@ def _parts(value: object) -> list[object]:
         return [*value.keys(), *value.values()]
     if isinstance(value, tuple | list | deque):
         return list(value)
+    if isinstance(value, _WRAPPERS) and METER.semantics >= 4:
+        return [*value.keys(), *value.values()] if isinstance(value, MappingProxyType) else list(get_args(value))
     names = getattr(kind, "__dataclass_fields__", None) or getattr(kind, "__struct_fields__", None)
     if names is None or isinstance(value, type):
         return []

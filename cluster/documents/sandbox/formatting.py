@@ -294,13 +294,21 @@ def _message_of(error: BaseException) -> str:
         return text_of_refusal(error, _text_of)
     if not is_known(error):
         return type(error).__name__
-    if METER.semantics >= 2 and isinstance(error, OSError | UnicodeError):
+    if METER.semantics >= 2 and isinstance(error, OSError | UnicodeError) and _has_plain_parts(error):
         return str(error)
     arguments = arguments_of(error)
     if len(arguments) == 1:
         by_value = isinstance(error, KeyError) and METER.semantics >= 2
         return _repr_of(arguments[0], NESTING_MAX) if by_value else _text_of(arguments[0])
     return _repr_of(arguments, NESTING_MAX) if arguments else ""
+
+
+def _has_plain_parts(error: BaseException) -> bool:
+    """Whether Python may format this error. Its text for other values is unmetered, and may contain a memory address."""
+    attributes = (getattr(error, name, None) for name in ("errno", "strerror", "filename", "filename2", "encoding", "reason"))
+    return METER.semantics < 4 or all(
+        each is None or isinstance(each, str | bytes | int | float) for each in (*error.args, *attributes)
+    )
 
 
 def _repr_of(value: object, levels: int) -> str:
@@ -402,7 +410,8 @@ def _repr_of_fields(value: object, levels: int) -> str:
     if METER.semantics >= 2:
         fields = {name: one for name, one in fields.items() if one.repr and one._field_type is dataclasses._FIELD}  # type: ignore[attr-defined]
     names = list(fields or getattr(kind, "__struct_fields__", ()))
-    if not names:
+    is_structured = hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__struct_fields__")
+    if not names and not (is_structured and METER.semantics >= 4):
         if isinstance(value, Tally):
             return f"Tally({value.value})"
         if isinstance(value, Text) and METER.semantics >= 2:

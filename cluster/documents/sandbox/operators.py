@@ -45,6 +45,7 @@ from cluster.documents.sandbox.nearest_floats import power, power_of_format_1
 from cluster.documents.sandbox.ordered_sets import PlainSet
 from cluster.documents.state import Blob, Dict, Record
 from cluster.documents.state.iterables import metered
+from cluster.documents.state.large_values import charge_key
 
 T = TypeVar("T")
 
@@ -361,6 +362,8 @@ def _in_place(native: Callable[[Any, Any], Any], guarded: Callable[[Any, Any], A
                 charge_visited(len(right))
             elif not hasattr(right, "keys"):
                 right = metered(right)
+        if METER.semantics >= 4 and _is_uncharged_dict(left) and not hasattr(right, "keys"):
+            right = ((charge_key(key), value) for key, value in right)
         return native(left, right)
 
     return operate

@@ -16,6 +16,7 @@ from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, ChargingAlias
 from cluster.documents.sandbox.collection_types import DefaultDict, Deque, OrderedDict
 from cluster.documents.sandbox.instrument import TYPE_MAKERS
 from cluster.documents.sandbox.iteration import list_of
+from cluster.documents.state.quoting import charge_quote
 
 TYPE_STEPS: Final = 256
 MEMBER_STEPS: Final = 32
@@ -69,6 +70,18 @@ def type_maker(function: Any) -> Any:
         return function(*map(_paid, arguments), **{name: _paid(each) for name, each in named.items()})
 
     return charging
+
+
+def defined_class(cls: Any) -> Any:
+    """Return a new class. If it is an enum, meter calls such as `Suit(value)`, in which Python hashes and quotes the value."""
+    if isinstance(cls, enum.EnumType) and cls.__members__:
+        type.__setattr__(cls, "__new__", staticmethod(_member))
+    return cls
+
+
+def _member(cls: type[enum.Enum], value: object) -> enum.Enum:
+    charge_quote(value)
+    return enum.Enum.__new__(cls, value)
 
 
 def _paid(argument: Any) -> Any:

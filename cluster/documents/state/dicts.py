@@ -16,6 +16,7 @@ from typing import Any, Final, TypeVar
 from cluster.documents.meter import METER, charge, charge_copied, charge_visited
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
+from cluster.documents.state.large_values import charge_key
 from cluster.documents.state.local_keys import MAY_BE_LOCAL, in_utc
 from cluster.documents.state.node import (
     Node,
@@ -90,7 +91,7 @@ class Keyed(Node):
             return kind.admit(key)
         except (TypeError, ValueError):
             with suppress(TypeError):  # the key may be unhashable
-                if METER.semantics >= 2 and key in self._items:
+                if METER.semantics >= 2 and charge_key(key) in self._items:
                     return self._moot_present(key)
             raise
 

@@ -85,7 +85,8 @@ class List(Node, MutableSequence[T]):
     def index(self, value: Any, start: int = 0, stop: int | None = None) -> int:
         self._check_live()
         self._charge(len(self._items))
-        return search(self._items.index, in_utc(value), start, len(self._items) if stop is None else stop)
+        found: int = search(self._items.index, in_utc(value), start, len(self._items) if stop is None else stop)
+        return found
 
     def count(self, value: Any) -> int:
         self._check_live()

@@ -6,22 +6,24 @@ contains the next one twice.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Iterable
 from functools import partial
 from itertools import chain, islice
-from typing import Any, Final
+from types import MappingProxyType, MethodType
+from typing import Any, Final, get_args
 
 from cluster.documents.meter import METER
+from cluster.documents.state.large_values import FLAT_TYPES, LEVELS_MAX, TYPE_EXPRESSIONS, charge_parts
 
-LEVELS_MAX: Final = 64
 PARTS_MAX: Final = 10_000
+CHARACTERS_PER_PART: Final = 1024
 _DICT_VIEWS: Final[tuple[type[Any], ...]] = (type({}.keys()), type({}.values()), type({}.items()))
 
 
-def quoted(value: object) -> str:
-    """Return the repr of a value, or its class if that would be too expensive."""
-    return repr(value) if is_quotable(value) else f"a large {type(value).__name__}"
+def abridged(value: object) -> object:
+    """Return the value, or a placeholder if its repr would be too expensive."""
+    return value if is_quotable(value) else f"<a large {type(value).__name__}>"
 
 
 def is_quotable(value: object) -> bool:
@@ -31,10 +33,16 @@ def is_quotable(value: object) -> bool:
     level, left = [value], PARTS_MAX
     for _ in range(LEVELS_MAX):
         level = list(islice(chain.from_iterable(map(_parts, level)), left))
-        left -= len(level)
-        if not level:
+        left -= len(level) + sum(len(each) // CHARACTERS_PER_PART for each in level if isinstance(each, str | bytes))
+        if not level or left <= 0:
             return left > 0
     return False
+
+
+def charge_quote(value: object) -> None:
+    """Charge for a large value that Python's own code may hash or quote."""
+    if type(value) not in FLAT_TYPES:
+        charge_parts(value, _parts)
 
 
 def _parts(value: Any) -> Iterable[object]:
@@ -43,8 +51,14 @@ def _parts(value: Any) -> Iterable[object]:
         return tuple.__iter__(value)  # a named tuple may override it
     if isinstance(value, (list, deque, *_DICT_VIEWS)):
         return iter(value)
-    if isinstance(value, dict):
-        return chain(value, value.values())
+    if isinstance(value, dict | MappingProxyType):
+        return chain(value, value.values(), [value.default_factory] if isinstance(value, defaultdict) else ())
+    if isinstance(value, MethodType):
+        return (value.__self__,)
+    if isinstance(value, TYPE_EXPRESSIONS):
+        return get_args(value)
+    if isinstance(value, OSError):
+        return (*value.args, value.errno, value.strerror, value.filename, value.filename2)
     if isinstance(value, BaseException):
         return (*value.args, *vars(value).values())
     if isinstance(value, partial):

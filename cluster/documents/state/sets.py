@@ -13,6 +13,7 @@ from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_copied, check_
 from cluster.documents.state.dicts import Keyed
 from cluster.documents.state.iterables import metered
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE
+from cluster.documents.state.large_values import FLAT_TYPES, charge_key
 from cluster.documents.state.local_keys import MAY_BE_LOCAL, in_utc
 from cluster.documents.state.node import check_depth, stored, stored_plain
 from cluster.documents.state.places import log
@@ -31,9 +32,10 @@ def refuse_builtin_set(values: object) -> None:
 def _paid(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
     """Charge for values that are about to be scanned or, with `changes`, added or discarded one at a time."""
     if not isinstance(values, Sized):
-        return metered(values)
+        return values if METER.semantics < 4 else map(charge_key, metered(values))
     charge_copied(len(values) * (ITEMS_PER_STEP if changes else 2))
-    return values
+    is_flat = type(values) in (list, tuple) and FLAT_TYPES.issuperset(map(type, values))
+    return values if is_flat or METER.semantics < 4 or isinstance(values, OrderedSet | range | str) else map(charge_key, values)
 
 
 def _listed(values: Iterable[T]) -> list[T]:

@@ -33,10 +33,11 @@ from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.fields import ABSENT
 from cluster.documents.state.index import Indexes
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
+from cluster.documents.state.large_values import charge_key
 from cluster.documents.state.local_keys import MAY_BE_LOCAL, in_utc
 from cluster.documents.state.node import STORED, Node, clone, hand_out, set_lifetime, set_parent, set_slot, stored
 from cluster.documents.state.places import depth_of, log, place, taken
-from cluster.documents.state.quoting import quoted
+from cluster.documents.state.quoting import abridged
 from cluster.documents.state.record import Record, RecordType, write_field
 from cluster.documents.state.scalars import EnumType, StrType
 from cluster.documents.state.types import KeyType, Schema, StateType, as_key, expected, of_another_document
@@ -230,8 +231,8 @@ class Table(Keyed, Generic[R]):
         The sort is stable, and descending with `reverse`. `limit` truncates the result. Raises TypeError if the rows have no
         such field, or if its values cannot be compared.
         """
-        if name not in self._type.row.fields:
-            raise TypeError(f"{self._type.row.name} declares no field {quoted(name)}")
+        if charge_key(name) not in self._type.row.fields:
+            raise TypeError(f"{self._type.row.name} declares no field {abridged(name)!r}")
         found = self._matching(equals)
         self._charge(len(found) * len(found).bit_length())
         sort(found, lambda row: row.__dict__[name], reverse)
@@ -271,7 +272,7 @@ class Table(Keyed, Generic[R]):
         self._check_live()
         for name in equals:
             if name not in self._type.row.fields:
-                raise TypeError(f"{self._type.row.name} declares no field {quoted(name)}")
+                raise TypeError(f"{self._type.row.name} declares no field {abridged(name)!r}")
             if isinstance(equals[name], MAY_BE_LOCAL):
                 equals[name] = in_utc(equals[name])
             kind = self._type.row.fields[name]
@@ -375,7 +376,7 @@ class Table(Keyed, Generic[R]):
         if key is None:
             raise TypeError("setdefault requires a table with a key: use put(row)")
         if getattr(row, key, name) != name:
-            raise ValueError(f"the row is named {getattr(row, key)!r} by its {key}, not {quoted(name)}")
+            raise ValueError(f"the row is named {getattr(row, key)!r} by its {key}, not {abridged(name)!r}")
         return self.put(row)
 
     def _overwrite(self, present: Any, row: R, journal: Journal | None) -> R:

@@ -9,11 +9,17 @@ from tests.documents.conftest import Stage, handler_source
 
 TOP = """
 import copy
+from dataclasses import dataclass
 from cluster import Blob
 from msgspec import Struct
 
 class Pair(Struct, frozen=True):
     items: list[int]
+
+@dataclass
+class Point: pass
+
+class Unit(Struct): pass
 
 class Row(Record):
     items: list[int]
@@ -25,6 +31,8 @@ IDIOMS = (
     "old = OrderedSet([1]); new = copy.deepcopy([old])[0]; new.add(2); assert (list(old), list(new)) == ([1], [1, 2])",
     "old = Pair([1]); new = copy.deepcopy(old); new.items.append(2); assert (old, new) == (Pair([1]), Pair([1, 2]))",
     "assert copy.deepcopy([Blob(b'a')])[0].data == b'a'",
+    "assert f'{Point()} {[Unit()]}' == 'Point() [Unit()]'",
+    "assert ' at 0x' not in str(PermissionError(object())) + str(UnicodeError(object()))",
 )
 
 
@@ -35,3 +43,16 @@ def test_an_idiom_works_in_the_newest_format(idiom: str, format: int, code: Code
     stage.create()
     outcome = stage.run("go")
     assert outcome.code is code, outcome.error
+
+
+def test_a_search_for_a_container_has_the_results_of_cpython() -> None:
+    body = """
+    for items in [[1], [2], [1]], deque([[1], [2], [1]]):
+        assert (items.index([1]), items.index([1], 1), items.index([2], -2, 10**30)) == (0, 2, 1)
+        try: items.index([1], 1, -1)
+        except ValueError: items.remove([1])
+        assert list(items) == [[2], [1]]
+    """
+    stage = Stage(handler_source(body, "from collections import deque"))
+    stage.create()
+    assert stage.run("go").code is Code.OK

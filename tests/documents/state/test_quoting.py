@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.documents.runtime import Code
+from cluster.documents.state.quoting import is_quotable
 from tests.documents.conftest import Stage
 
 SOURCE = """
@@ -38,3 +39,9 @@ def test_only_small_values_are_quoted(statement: str) -> None:
         outcome = stage.run("go", levels=levels, width=width)
         assert outcome.code in (Code.FAILED, Code.BUDGET)
         assert "core" not in outcome.error
+
+
+def test_a_long_string_counts_each_time_it_occurs() -> None:
+    text = "a" * 100_000
+    assert is_quotable([text])
+    assert not is_quotable([text] * 1000)
