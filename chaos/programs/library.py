@@ -13,7 +13,7 @@ IMPORTS: Final = {
     "dataclasses": "dataclass",
     "datetime": "UTC date datetime timedelta timezone",
     "decimal": "Decimal",
-    "enum": "Enum IntEnum StrEnum auto",
+    "enum": "Enum Flag IntEnum StrEnum auto",
     "functools": "cached_property",
     "io": "StringIO",
     "msgspec": "Struct",

@@ -2,6 +2,7 @@
 
 Such code may have any outcome, as long as it is the same on every replica and affects nothing else. A value of the type `Odd`
 may fill any hole. `doubled` values exceed the budget, but stay small enough that an unmetered traversal cannot exhaust memory.
+growth.py has the larger ones.
 """
 
 from typing import Final

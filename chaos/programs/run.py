@@ -13,7 +13,8 @@ from typing import Final
 import msgspec
 
 from chaos.checkers.violation import Violation
-from chaos.programs import sharing
+from chaos.programs import growth, sharing
+from chaos.programs.confinement import confined
 from chaos.programs.model import Model
 from chaos.programs.replicas import SENDER, Replicas, Result
 from chaos.programs.source import ENTRY, FLOWS, HANDLERS, SLIPS, Source, generate, next_version
@@ -25,6 +26,7 @@ from cluster.documents.runtime import ANSWER_CHANNEL, CONSTRUCT_CHANNEL, Code, S
 from cluster.errors import InvalidBundle, InvalidPayload, TooLarge
 
 SETTINGS: Final = Settings(steps_max=20_000, splices_retained_max=4)
+GROWTH_SETTINGS: Final = Settings(steps_max=3_000)
 ROUNDS: Final = 2
 """How often each handler runs."""
 UPGRADE_SHARE: Final = 0.15
@@ -94,10 +96,30 @@ def run_sharing(seed: int) -> Counter[str]:
     return counts
 
 
+def run_growth(seed: int) -> Counter[str]:
+    """Run one statement on exponentially large values. Consecutive seeds cover all statements."""
+    uses = growth.entries(growth.USES)
+    return run_use(uses[seed % len(uses)], random.Random(f"growth {seed}"))
+
+
+def run_use(use: str, chance: random.Random) -> Counter[str]:
+    """Run a statement on each kind of value in growth.py, in a child process."""
+    files = {ENTRY: growth.generate(use)}
+
+    def run() -> Counter[str]:
+        replicas = _create(_load(files, GROWTH_SETTINGS), None, chance)
+        shapes = range(len(growth.entries(growth.PAIRS)))
+        return Counter(replicas.apply("use", msgspec.json.encode({"shape": shape})).code.name for shape in shapes)
+
+    with _listing(files):
+        return confined(run)
+
+
 SUITES: Final[dict[str, Callable[[int], Counter[str]]]] = {
     "idioms": run_idioms,
     "mistakes": run_mistakes,
     "sharing": run_sharing,
+    "growth": run_growth,
 }
 """Each runs a seed and counts its outcomes. Any exception is a failure: one from the runtime would halt a shard."""
 
@@ -113,11 +135,11 @@ def _listing(files: dict[str, str]) -> Iterator[None]:
         raise
 
 
-def _load(files: dict[str, str]) -> DocumentProgram:
+def _load(files: dict[str, str], settings: Settings = SETTINGS) -> DocumentProgram:
     encoded = [("app/__init__.py", b""), *((path, text.encode()) for path, text in files.items())]
     if "zoneinfo" in files[ENTRY]:
         encoded.append((RULES_FILE, dict(from_source("import zoneinfo").files)[RULES_FILE]))
-    program = BundleLoader(SETTINGS).load(Bundle("app.subject", tuple(sorted(encoded))).encode())
+    program = BundleLoader(settings).load(Bundle("app.subject", tuple(sorted(encoded))).encode())
     msgspec.json.encode(program.schema())
     return program
 

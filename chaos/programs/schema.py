@@ -165,8 +165,6 @@ class Schema:
         head = self.chance.choice(FROZEN)
         decorator = "cached_property" if "dataclass" in head and "slots" not in head else "property"
         lines = [head.format(name), *(f"    {member}: {kind}" for member, kind in members.items())]
-        if not members:  # a document would show `<Point>`
-            lines.append(f"    def __repr__(self): return '{name}()'")
         self.classes.append("\n".join([*lines, f"    @{decorator}", "    def total(self): return sum(range(9))"]))
         self.members[name] = members
         self.frozen.append(Type(name))

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import gc
+import random
 from collections import Counter
 
 import pytest
 
 from chaos.checkers.violation import Violation
-from chaos.programs.run import SUITES, run_idioms
+from chaos.programs import confinement, growth
+from chaos.programs.run import SUITES, run_idioms, run_use
 from cluster.documents.deploy import class_check
 from cluster.documents.handlers import kept_values
 from cluster.documents.state.dicts import Keyed
@@ -53,3 +55,21 @@ def test_a_planted_bug_fails_a_seed_that_passes_without_it(bug: str) -> None:
                 SUITES[suite](seed := remaining.pop())
     gc.collect()  # unloads the program that was compiled with the bug
     SUITES[suite](seed)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("use", growth.entries(growth.USES))
+def test_every_use_of_an_exponentially_large_value_ends(use: str) -> None:
+    run_use(use, random.Random(0))
+
+
+@pytest.mark.parametrize("use", ["[1].index(x)", "Tone(x)", "OrderedSet([x])", "x == y"])
+def test_each_kind_of_traversal_is_bounded(use: str) -> None:
+    run_use(use, random.Random(0))
+
+
+@pytest.mark.extended
+def test_an_unmetered_traversal_is_stopped_and_located(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(confinement, "CPU_SECONDS_MAX", 2.0)
+    with pytest.raises(Violation, match=r"(?s)^metering: the program ran out of CPU time.*standard_library"):
+        run_use(growth.UNMETERED, random.Random(0))
