@@ -223,7 +223,11 @@ class Maybe(Generic[T]):
 
     def __bool__(self) -> bool:
         """The truth value of `value`, so both a missing answer and False are falsy. In format 1, every Maybe is truthy."""
-        return METER.semantics < 2 or bool(self.value)
+        value: object = self.value
+        while type(value) is Maybe and METER.semantics >= 4:  # recursion could overflow the stack
+            charge(1)
+            value = value.value
+        return METER.semantics < 2 or bool(value)
 
     def get(self, default: D) -> T | D:
         """The value if present, otherwise `default`."""

@@ -56,3 +56,10 @@ def test_a_search_for_a_container_has_the_results_of_cpython() -> None:
     stage = Stage(handler_source(body, "from collections import deque"))
     stage.create()
     assert stage.run("go").code is Code.OK
+
+
+def test_a_deeply_nested_maybe_has_the_truth_of_its_innermost_value() -> None:
+    body = "no, yes = 0, 1\nfor _ in range(3000): no, yes = Maybe(no), Maybe(yes)\nassert yes and not no"
+    stage = Stage(handler_source(body, "from moot import Maybe"))
+    stage.create()
+    assert stage.run("go").code is Code.OK
