@@ -51,5 +51,11 @@ def test_a_pattern_captures_only_a_bound_method() -> None:
     assert run(body, "") == (Code.OK, "")
 
 
+@pytest.mark.parametrize("statement", ["list[{}]", "int | {}", "isinstance(1, (int, {}.kind))", "def inner(a: {}): pass"])
+def test_code_inside_a_type_expression_is_instrumented(statement: str) -> None:
+    assert "cannot modify a constant" in run(statement.format("list.append(HELD, 1)"), "")[1]
+    assert run(statement.format("list(range(10**12))"), "")[0] is Code.BUDGET
+
+
 def test_older_code_replays_unchanged() -> None:
     assert run("list.append(HELD, 1); set.add(HELD[0], 2); assert HELD == [{1, 2}, 1]", "{1}", format=3) == (Code.OK, "")
