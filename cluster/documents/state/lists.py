@@ -358,11 +358,15 @@ class List(Node, MutableSequence[T]):
             log(
                 journal, self, item_type.sizes(new), item_type.sizes(old), REPLACE, (), self._type, plain, self._moot_snapshot()
             )
-            journal.undo.append((self._undo_assign, old))
-        self._items = new
+            journal.undo.append((self._undo_assign, old, old.copy()))
+        if METER.semantics >= 4:
+            old[:] = new  # a running loop sees the change, as in CPython
+        else:
+            self._items = new
 
-    def _undo_assign(self, old: list[Any]) -> None:
-        self._items = old
+    def _undo_assign(self, items: list[Any], values: list[Any]) -> None:
+        items[:] = values
+        self._items = items
 
     def _locate(self, child: Node, slot: Any) -> int | None:
         items = self._items

@@ -28,6 +28,7 @@ IDIOMS = (
     "best = {}; best[max(*(1, 2))] = 5; assert best == {2: 5}",
     "best = {}\nfor best[max(*(1, 2))] in [5]: pass\nassert best == {2: 5}",
     "row = Row([1]); items = row.items; items *= 2; assert row.items == [1, 1]; items *= 0; assert row.items == []",
+    "row = Row([1, 2]); rest = iter(row.items); row.items.reverse(); row.items.append(3); assert list(rest) == [2, 1, 3]",
     "old = OrderedSet([1]); new = copy.deepcopy([old])[0]; new.add(2); assert (list(old), list(new)) == ([1], [1, 2])",
     "old = Pair([1]); new = copy.deepcopy(old); new.items.append(2); assert (old, new) == (Pair([1]), Pair([1, 2]))",
     "assert copy.deepcopy([Blob(b'a')])[0].data == b'a'",
