@@ -280,7 +280,8 @@ class Strikes:
         reserves: whether a reserve of the system shard is sufficient.
         """
         has_system = _has_system_shard(survivors, reserves=reserves)
-        return self._machines.spares >= 3 and (has_system or self._world.archives.was_complete)
+        has_spares = self._machines.spares >= self._world.scenario.limits.replication_factor
+        return has_spares and (has_system or self._world.archives.was_complete)
 
 
 def links_of(name: NodeId, names: list[NodeId]) -> list[Link]:

@@ -36,6 +36,7 @@ FOUND = {
     7866616: "a second recovery hid the entries that only the source of the first had archived",
     7867082: "an episode expected uploads from a node that had yielded its leadership while it waited for code",
     7867091: "a survivor that had joined after one recovery chose shard IDs that were not above those of that recovery",
+    7890991: "a cluster with five replicas was destroyed when only four spare machines were left",
 }
 """The regression seeds, each with the bug that it found."""
 
