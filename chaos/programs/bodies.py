@@ -157,7 +157,7 @@ class Body:
 
         def fill(hole: re.Match[str]) -> str:
             if (typed := TYPED_HOLE.fullmatch(hole[1])) is None:
-                return self._chance.choice(hole[1].split("|"))
+                return self._chance.choice(str(hole[1]).split("|"))
             mode, kind = typed[1], self._resolve(parse(typed[2]), bindings)
             if mode.endswith("="):
                 declared.append((f"{mode[0]}{number}", kind))

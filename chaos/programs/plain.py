@@ -35,7 +35,7 @@ class Record:
         for name, default in {"kids": dataclasses.field(default_factory=list), "secret": SECRET}.items():
             if name in vars(cls):
                 setattr(cls, name, default)
-        dataclasses.dataclass(cls, repr=False)  # type: ignore[call-overload]
+        dataclasses.dataclass(cls, repr=False)
 
     def __repr__(self) -> str:
         parts = ("..." if name == "secret" else f"{name}={value!r}" for name, value in vars(self).items())

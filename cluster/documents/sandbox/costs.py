@@ -47,7 +47,7 @@ SCALAR_TYPES: Final = frozenset(
 TIME_TYPES: Final = frozenset({datetime, time})
 FREE_TYPES: Final = SCALAR_TYPES - TIME_TYPES
 """The types whose values never cost steps to compare or hash."""
-_WRAPPERS: Final = (MappingProxyType, *TYPE_EXPRESSIONS)
+_WRAPPERS: Final[tuple[type[Any], ...]] = (MappingProxyType, *TYPE_EXPRESSIONS)
 
 
 def charge_compare(value: T) -> T:

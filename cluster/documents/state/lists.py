@@ -109,7 +109,7 @@ class List(Node, MutableSequence[T]):
 
     __rmul__ = __mul__
 
-    def __imul__(self, times: int) -> List[T]:  # type: ignore[misc]
+    def __imul__(self, times: int) -> List[T]:
         if METER.semantics < 4 or not isinstance(times, int):
             return NotImplemented
         if times > 0:

@@ -18,7 +18,7 @@ from cluster.documents.state.large_values import FLAT_TYPES, LEVELS_MAX, TYPE_EX
 
 PARTS_MAX: Final = 10_000
 CHARACTERS_PER_PART: Final = 1024
-_DICT_VIEWS: Final[tuple[type[Any], ...]] = (type({}.keys()), type({}.values()), type({}.items()))
+_ITERATED: Final[tuple[type[Iterable[object]], ...]] = (list, deque, type({}.keys()), type({}.values()), type({}.items()))
 
 
 def abridged(value: object) -> object:
@@ -49,7 +49,7 @@ def _parts(value: Any) -> Iterable[object]:
     """The values that `repr` would visit next."""
     if isinstance(value, tuple):
         return tuple.__iter__(value)  # a named tuple may override it
-    if isinstance(value, (list, deque, *_DICT_VIEWS)):
+    if isinstance(value, _ITERATED):
         return iter(value)
     if isinstance(value, dict | MappingProxyType):
         return chain(value, value.values(), [value.default_factory] if isinstance(value, defaultdict) else ())

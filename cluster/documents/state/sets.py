@@ -34,7 +34,8 @@ def _paid(values: Iterable[T], *, changes: bool = False) -> Iterable[T]:
     if not isinstance(values, Sized):
         return values if METER.semantics < 4 else map(charge_key, metered(values))
     charge_copied(len(values) * (ITEMS_PER_STEP if changes else 2))
-    is_flat = type(values) in (list, tuple) and FLAT_TYPES.issuperset(map(type, values))
+    kind: type = type(values)
+    is_flat = kind in (list, tuple) and FLAT_TYPES.issuperset(map(type, values))
     return values if is_flat or METER.semantics < 4 or isinstance(values, OrderedSet | range | str) else map(charge_key, values)
 
 
