@@ -737,3 +737,4 @@ _episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=25_000.0)(overlap
 _episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(upgrade_episodes.zombie_upgrade_isolation)
 _episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=10_000.0)(overlap_episodes.zombie_sibling_erasure)
 _episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.zombie_unknown_child)
+_episode(archive=PROMPT, quiet=True)(overlap_episodes.zombie_while_interrupted)

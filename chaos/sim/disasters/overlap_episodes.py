@@ -554,6 +554,24 @@ async def zombie_unrecorded_shard_id(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
+async def zombie_while_interrupted(stage: Stage) -> None:
+    """A recovery is interrupted before it is recorded. The archive has a child that the recovered shard map lacks."""
+    await elect_and_archive(stage, system=N3)
+    stage.partition(N1)
+    stage.stall_uploads(N3)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.elect(child, N2)
+    await base_of(stage, child)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    stage.restart(N1)  # a node surveys the archive only when it starts
+    await stage.interrupt_recovery(SYSTEM_SHARD, N2, N3)
+    await stage.housekeep()
+    await stage.try_recovery(N2, N3)
+
+
 def _bases(stage: Stage, shard: ShardId) -> list[Base]:
     catalog = read_catalog(stage.world.stores.archive_of(stage.world.machines.cluster))
     return [base for line in catalog.lines.of(shard).values() for base in line.bases]
