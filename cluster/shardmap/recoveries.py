@@ -5,9 +5,11 @@ It is kept in the system document, so that operators can later determine which d
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec import Struct
 
-from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
 
 RECOVERIES_KEPT_MAX = 100
 """The maximum number of recoveries kept. The oldest are dropped first."""
@@ -43,3 +45,9 @@ class Recovery(Struct, frozen=True, array_like=True):
     lost: tuple[NodeId, ...]
     shards: tuple[RecoveredShard, ...]
     dead: tuple[ShardId, ...] = ()
+
+
+def recorded_system_fork(recoveries: Iterable[Recovery]) -> LogIndex:
+    """Return the fork point of the system shard's last recorded recovery, or 0 if there is none."""
+    forks = [row.last_index + 1 for each in recoveries for row in each.shards if row.shard == SYSTEM_SHARD]
+    return LogIndex(forks[-1] if forks else 0)

@@ -29,6 +29,7 @@ from cluster.core.context import CoreContext
 from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.shard.replica import ShardReplica
+from cluster.shardmap.recoveries import recorded_system_fork
 
 OTHER_HISTORY: Final = (
     "the archive has commands that are missing from this cluster, as if its data directories were rolled back; "
@@ -150,7 +151,8 @@ class Ownership:
         system = self._context.replicas.get(SYSTEM_SHARD)
         if system is None or not system.serves or system.request_tracker.led_term != system.raft.term:
             return False
-        return system.raft.configuration.lineage.fork <= self._context.router.map.shard(SYSTEM_SHARD).configured
+        # The shard map does not show this, because the recovered leader reports its configuration even before the record.
+        return system.raft.configuration.lineage.fork == recorded_system_fork(self._context.metadata.current.recoveries)
 
     def _is_of_earlier_cluster(self, survey: Survey) -> bool:
         """Whether the archive records a different data directory for a node than the registry, and has no writer of this

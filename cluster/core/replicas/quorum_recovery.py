@@ -53,6 +53,7 @@ from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage, Unsalvageable
 from cluster.shardmap.map import Split
+from cluster.shardmap.recoveries import recorded_system_fork
 
 NOBODY = ReplicaId(0)
 
@@ -130,7 +131,7 @@ class QuorumRecovery:
             shard_map.version,
             {shard.shard: tuple([place.node for place in shard.replicas]) for shard in shard_map.shards},
             frozenset(removed.union(*[each.lost for each in decided.recoveries])),
-            LogIndex([0, *[row.last_index + 1 for each in decided.recoveries for row in each.shards if not row.shard]][-1]),
+            recorded_system_fork(decided.recoveries),
             self._starts(),
             self._ceilings(),
             frozenset(self._peers),
