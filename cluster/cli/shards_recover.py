@@ -15,7 +15,7 @@ import typer
 from cluster.archive.erased import ErasedName
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
 from cluster.cli.backup_plan import SETTINGS_LOST, say_unarchived
-from cluster.cli.output import changing, if_json, in_terminal, out, progress, say, styled, table, wants_json
+from cluster.cli.output import changing, err, if_json, in_terminal, out, progress, say, styled, table, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.command_errors import CommandFailed, Refused, WrongUsage
 from cluster.errors import InvalidRequest, NothingSurvives
@@ -258,11 +258,11 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
     out.print(shown)
     for each in plan.shards:
         if each.caution:
-            say(f"shard {each.shard}: {each.caution}", "yellow")
+            _warn(f"shard {each.shard}: {each.caution}")
     for shard, count in sorted(Counter(each.shard for each in erasures).items()):
-        say(f"shard {shard}: the plan loses {counted(count, 'erasure')}, so erased data reappears: erase it again", "yellow")
+        _warn(f"shard {shard}: the plan loses {counted(count, 'erasure')}, so erased data reappears: erase it again")
     if plan.dead:
-        say(f"{_no_copy(plan)}: all documents there are lost", "red")
+        _warn(f"{_no_copy(plan)}: all documents there are lost", "red")
     say("\nlater entries are lost, even if their commands were acknowledged; data that they erased reappears")
     say("files of more than 256 KiB that only the lost nodes had are lost too, even if a surviving document names them")
     if unconfirmed := [each.shard for each in plan.shards if each.keeps_unconfirmed]:
@@ -272,6 +272,14 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
         say(SETTINGS_LOST)
     if offer:
         say("the cluster has an archive: it may still have them, and --archive STORE brings them back", "yellow")
+
+
+def _warn(text: str, style: str = "yellow") -> None:
+    """Print a warning about a loss, to stderr with --json.
+
+    An interrupted run prints no result, and the next plan omits the losses that have already happened.
+    """
+    (err if wants_json() else out).print(text, style=style, soft_wrap=True)
 
 
 def _origin(each: ShardRecovery) -> str:

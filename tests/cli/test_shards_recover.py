@@ -10,7 +10,7 @@ import pytest
 from cluster.cli import shards_recover
 from cluster.cli.archive_place import ArchivePlace
 from cluster.cli.shards_recover import _archive_of
-from cluster.command_errors import Exit, WrongUsage
+from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.local.local_cluster import LocalCluster
 from tests.cli.scripted import ScriptedNode
 from tests.cli.terminal import called
@@ -95,6 +95,21 @@ async def test_a_newer_copy_that_cannot_be_used_must_be_given_up(
     done = await asyncio.to_thread(called, *RECOVER[:-1], *flags, "--address", node.address, cwd=tmp_path)
     assert (done.code, len(carried_out)) == ((Exit.DONE, 1) if flags else (Exit.REFUSED, 0)), done.err
     assert "n1 has entries up to 9" in done.out + done.err
+
+
+async def test_with_json_an_interrupted_recovery_has_shown_its_warnings(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: object) -> None:
+        raise CommandFailed("interrupted", reason="NOT_DONE")
+
+    monkeypatch.setattr(shards_recover, "_carry_out", interrupt)
+    replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3, "halted_at": 2, "unwell": "halted"}
+    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
+    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "replicas": [replica]}]
+    done = await asyncio.to_thread(called, *RECOVER, "--address", node.address, cwd=tmp_path)
+    assert done.json["error"]["reason"] == "NOT_DONE"
+    assert "shard 1: n1 has halted at entry 2" in done.err
 
 
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
