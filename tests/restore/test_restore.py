@@ -267,7 +267,7 @@ def test_an_isolation_after_a_recovery_is_restored(padding: int, monkeypatch: py
     last, newest = survivor.raft.last_index, type(survivor.stored).newest_entry.fget
     ahead = property(lambda stored: last + padding if stored is survivor.stored else newest(stored))
     monkeypatch.setattr(type(survivor.stored), "newest_entry", ahead)
-    crash_and_recover(world, store)
+    crash_and_recover(world, store, dated=False)  # only a cluster that admits release 0.3 isolates through its metadata
     store.run(1_000)
     fill(world.client("n1"), store, 1, first=2)
     raft = world.nodes[NODE].core.replicas[PARENT].raft
@@ -460,12 +460,12 @@ def restored_epochs(store: Store, number: int = 1) -> int:
     return (store.world.wall_ms // 1000 + number) * 1_000_000
 
 
-def crash_and_recover(world: World, store: Store) -> None:
+def crash_and_recover(world: World, store: Store, *, dated: bool = True) -> None:
     """Lose two of three nodes for ever, and go on with the other one."""
     for name in ("n2", "n3"):
         world.nodes[name].crash()
     store.run(3_000)
-    recover(world, "n2", "n3", dated=True)
+    recover(world, "n2", "n3", dated=dated)
 
 
 @pytest.mark.parametrize("based", [True, False], ids=["with a base of the new line", "without one"])

@@ -33,7 +33,7 @@ def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pyte
     nodes = {name: SimpleNamespace(name=name, core=node.core, disk=disk_of(node)) for name, node in world.nodes.items()}
     shard_map = world.others(only)[0].core.router.map
     seen = SimpleNamespace(nodes=nodes, running=nodes.values, story=SimpleNamespace(leaving=()))
-    seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf, splits_ms=(0.0,))
+    seen.scenario = SimpleNamespace(faults=(), aimed=None, archive=None, history_ms=math.inf, splits_ms=(0.0,))
     seen.splits = SimpleNamespace(shard_map=shard_map)
     seen.documents_of = lambda shard: [("tally", key) for key in KEYS if shard_map.shard_of("tally", key) == shard]
     checker = Kept(seen)  # type: ignore[arg-type]
@@ -76,7 +76,7 @@ def test_a_row_that_passes_two_splits_is_excused_by_a_move_of_where_it_was_last(
     """Its document went from shard 1 to 2 to 3. passed: the shards that had the row at a split. held: those that stay."""
     replicas = {shard: SimpleNamespace(id=shard, replica=1) for shard in held}
     seen = SimpleNamespace(running=lambda: [SimpleNamespace(name="n1", core=SimpleNamespace(replicas=replicas))])
-    seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf)
+    seen.scenario = SimpleNamespace(faults=(), aimed=None, archive=None, history_ms=math.inf)
     seen.splits = SimpleNamespace(shard_map=SimpleNamespace(shard_of=lambda space, key: 3))
     checker = Kept(seen)  # type: ignore[arg-type]
     checker._passed = {("n1", shard, 1, 0): {b"mark"} for shard in passed}  # type: ignore[misc]
@@ -91,7 +91,7 @@ def test_a_member_that_was_away_excuses_lost_history_only_if_it_was_replaced(rep
     waiting = SimpleNamespace(name="n1", core=SimpleNamespace(replicas={1: leader}, liveness=SimpleNamespace(_peers={})))
     away = SimpleNamespace(name="n2", core=SimpleNamespace(replicas={} if replaced else {1: SimpleNamespace(id=1, replica=2)}))
     seen = SimpleNamespace(nodes={}, running=lambda: [waiting, away], story=SimpleNamespace(leaving=()))
-    seen.scenario = SimpleNamespace(faults=(), archive=None, history_ms=math.inf, splits_ms=())
+    seen.scenario = SimpleNamespace(faults=(), aimed=None, archive=None, history_ms=math.inf, splits_ms=())
     seen.splits = SimpleNamespace(shard_map=SimpleNamespace(shard_of=lambda space, key: 1))
     checker = Kept(seen)
     monkeypatch.setattr(checker, "_documents", lambda: [(("tally", "k"), b"a chain that no row leads to", b"")])
