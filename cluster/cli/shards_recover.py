@@ -41,7 +41,7 @@ def recover(
     ] = None,
     reason: Annotated[str, typer.Option("--reason", help="Reason, recorded for auditing.")] = "",
     unsafe: Annotated[
-        bool, typer.Option("--unsafe", help="Confirm that data held only by the lost nodes is discarded.")
+        bool, typer.Option("--unsafe", help="Accept the data loss that --dry-run describes, including its warnings.")
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan.")] = False,
     shard: Annotated[
