@@ -195,6 +195,8 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
     limits = replace(
         resized(scenario.limits, episode.nodes), shards=episode.shards, replication_factor=episode.replication_factor
     )
+    # Scripts wait for the timers of nodes in simulated time, so no clock may be slower than that.
+    limits = replace(limits, drift=tuple(max(1.0, rate) for rate in limits.drift))
     if episode.archive is SMALL_BACKLOG:
         limits = replace(limits, checkpoints=True)  # the script waits for the log to be truncated
     has_small_logs = episode.archive is SMALL_LOGS or episode.archive is TINY_LOGS

@@ -37,6 +37,7 @@ FOUND = {
     7867082: "an episode expected uploads from a node that had yielded its leadership while it waited for code",
     7867091: "a survivor that had joined after one recovery chose shard IDs that were not above those of that recovery",
     7890991: "a cluster with five replicas was destroyed when only four spare machines were left",
+    7891171: "an episode did not wait long enough for a timer on a slow clock",
 }
 """The regression seeds, each with the bug that it found."""
 
