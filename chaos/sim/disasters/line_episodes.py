@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 from chaos.checkers.disasters.archives import NOTICE_MS
 from chaos.checkers.violation import Violation
@@ -11,6 +12,7 @@ from chaos.sim.disasters.plan_episodes import propose_burst
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.archive.names import BASES, LOGS
+from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import plan_restore
@@ -212,6 +214,41 @@ async def time_before_overwrite(stage: Stage) -> None:
     plan = plan_restore(archive, at_ms)
     if plan.pasts[FIRST].lineage != before.lineage:
         raise Violation("losses", f"a restore omits commands that a later recovery replaced, and reports {plan.left_out}")
+
+
+async def time_in_damaged_log(stage: Stage) -> None:
+    """A restore targets a time before a recovery. The only log objects with the commands that it abandoned are damaged."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    for shard in (SYSTEM_SHARD, FIRST):
+        await stage.elect(shard, N2)
+    await stage.complete_archive()
+    await stage.ship()
+    stage.partition(N1)
+    shipped = []
+    for _ in range(2):  # the readable log ends at the fork or after it
+        shipped.append(len(stage.archived_logs(N2)))
+        await stage.write()
+        await stage.housekeep()
+    archive, at_ms = world.stores.archive_of(world.machines.cluster), world.true_wall_ms
+    await stage.housekeep()
+    stage.destroy(N2, N3)
+    await stage.recover()
+    for _ in range(2):
+        await stage.write()
+        await stage.ship()
+
+    def is_rejected(damaged: list[str]) -> bool:
+        with patch.dict(objects, {path: objects[path][:-5] for path in damaged}):
+            try:
+                plan_restore(archive, at_ms)
+            except ArchiveDamaged:
+                return True
+        return False
+
+    if not all(is_rejected(stage.archived_logs(N2)[intact:]) for intact in shipped):
+        raise Violation("losses", "a restore omits the commands in damaged log objects without --skip-unreadable")
+    if is_rejected(stage.archived_logs(N1)[-1:]):
+        raise Violation("repairs", "a damaged log object from after a recovery prevents a restore to a time before it")
 
 
 async def time_in_reshipped_log(stage: Stage) -> None:
