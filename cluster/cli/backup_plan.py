@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from cluster.cli.output import out, say, table, wants_json
@@ -73,11 +74,11 @@ def say_shards(rows: list[dict[str, Any]]) -> None:
     out.print(shown)
 
 
-def say_unarchived(count: int) -> None:
+def say_unarchived(count: int, show: Callable[[str, str], None] = say) -> None:
     """Warn about large files that replayed commands reference but that are missing from the archive."""
     if count:
         files = counted(count, "file")
-        say(
+        show(
             f"the archive is missing {files} that recent commands reference: still uploading, refused by a document, or lost",
             "yellow",
         )

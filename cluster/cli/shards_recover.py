@@ -107,10 +107,10 @@ def recover(
         work = Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), open_archive)
         plan = run(work.plan(skip_unreadable=skip_unreadable, read_files=dry_run))
     for _, problem in sorted(work.problems.items()):
-        say(f"archive: {problem}", "yellow")
-    say_unarchived(work.files_unarchived)
+        _warn(f"archive: {problem}")
+    say_unarchived(work.files_unarchived, _warn)
     for row in work.lost_code:
-        say(f"{lost_code.describe(row)}; {lost_code.REMEDY}", "yellow")
+        _warn(f"{lost_code.describe(row)}; {lost_code.REMEDY}")
     if not (give_up or dry_run or plan.done):
         _check_nothing_given_up(plan, offer=not archive and work.archives)
     _show(plan, work.lost_erasures, offer=not archive and work.archives)
@@ -263,15 +263,21 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
         _warn(f"shard {shard}: the plan loses {counted(count, 'erasure')}, so erased data reappears: erase it again")
     if plan.dead:
         _warn(f"{_no_copy(plan)}: all documents there are lost", "red")
-    say("\nlater entries are lost, even if their commands were acknowledged; data that they erased reappears")
-    say("files of more than 256 KiB that only the lost nodes had are lost too, even if a surviving document names them")
+    _warn("\nlater entries are lost, even if their commands were acknowledged; data that they erased reappears", style="")
+    _warn(
+        "files of more than 256 KiB that only the lost nodes had are lost too, even if a surviving document names them",
+        style="",
+    )
     if unconfirmed := [each.shard for each in plan.shards if each.keeps_unconfirmed]:
-        say(f"the last entries of {numbers(unconfirmed)} may be uncommitted: a later leader's entries there are lost too")
-    say("documents in these shards and in others may then disagree about the last messages that they exchanged")
+        _warn(
+            f"the last entries of {numbers(unconfirmed)} may be uncommitted: a later leader's entries there are lost too",
+            style="",
+        )
+    _warn("documents in these shards and in others may then disagree about the last messages that they exchanged", style="")
     if plan.shards[0].shard == SYSTEM_SHARD:
-        say(SETTINGS_LOST)
+        _warn(SETTINGS_LOST, style="")
     if offer:
-        say("the cluster has an archive: it may still have them, and --archive STORE brings them back", "yellow")
+        _warn("the cluster has an archive: it may still have them, and --archive STORE brings them back")
 
 
 def _warn(text: str, style: str = "yellow") -> None:

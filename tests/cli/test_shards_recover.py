@@ -110,6 +110,7 @@ async def test_with_json_an_interrupted_recovery_has_shown_its_warnings(
     done = await asyncio.to_thread(called, *RECOVER, "--address", node.address, cwd=tmp_path)
     assert done.json["error"]["reason"] == "NOT_DONE"
     assert "shard 1: n1 has halted at entry 2" in done.err
+    assert "later entries are lost" in done.err
 
 
 def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
