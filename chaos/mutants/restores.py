@@ -44,6 +44,7 @@ from cluster.restore import (
     restore,
     restore_source,
     survivors,
+    unreadable,
 )
 from cluster.restore.cut import Cut
 from cluster.restore.metadata import SystemDocument
@@ -248,6 +249,11 @@ def base_without_its_pack_kept(patch: Patch) -> None:
 @mutant("a restore silently ends before damaged log objects", _in("damaged-end-of-log"), checker="losses")
 def damaged_end_of_log_ignored(patch: Patch) -> None:
     patch.set(restore, "hidden_from_restore", lambda *arguments: {})
+
+
+@mutant("a later timeline hides damaged log objects from a restore", _in("time-in-damaged-log"), checker="losses")
+def damaged_log_before_recovery_ignored(patch: Patch) -> None:
+    patch.set(unreadable, "_begun_later", lambda *arguments: {})
 
 
 @mutant("a restore ends each shard at its newest archived entry", _in("payment-in-flight"), checker="states")

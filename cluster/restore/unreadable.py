@@ -6,14 +6,14 @@ the day.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from datetime import date
 from typing import NamedTuple
 
 from cluster.archive.names import BaseName, LogName, parse_base_name, parse_log_name
 from cluster.ids import LogIndex, ShardId
 from cluster.restore.catalog import Catalog
-from cluster.restore.restore_source import RestoreSource
+from cluster.restore.restore_source import LogLineage, RestoreSource
 
 
 class Unreadable(NamedTuple):
@@ -35,7 +35,14 @@ def hiding_objects(catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex],
     if not catalog.problems:
         return
     lines = [line for number, line in catalog.lines.of(shard).items() if number >= kept[0]]
-    readable = [log for line in lines for each in line.segments if (log := parse_log_name(each.name))]
+    yield from _beyond(catalog, shard, lines, kept, known)
+
+
+def _beyond(
+    catalog: Catalog, shard: ShardId, lines: Iterable[LogLineage], kept: tuple[int, LogIndex], known: Container[ShardId]
+) -> Iterator[str]:
+    """Like `hiding_objects`, but only the log objects of these timelines show how far the shard had advanced."""
+    readable = _logs_of(lines)
     for name in sorted(catalog.problems):
         base, log = parse_base_name(name), parse_log_name(name)
         if (base and _is_later(base, shard, kept, known)) or (log and not any(_supersedes(each, log) for each in readable)):
@@ -56,18 +63,46 @@ def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]
     hidden: dict[ShardId, str] = {}
     known = {*catalog.mapped, *catalog.divisions}
     after_gaps = {each.name for line in catalog.lines.values() for each in line.segments} & catalog.problems.keys()
-    for shard in catalog.mapped:
-        past = pasts[shard]
-        lines = [line for number, line in catalog.lines.of(shard).items() if number >= past.lineage.line]
-        if shard in catalog.before_gaps or any(line.later_than(catalog.at_ms) for line in lines):
-            continue
+
+    def after(shard: ShardId, lines: list[LogLineage], kept: tuple[int, LogIndex]) -> Iterator[str]:
+        if any(line.later_than(catalog.at_ms) for line in lines):
+            return
         logged = [((each.line, each.last), each.name) for line in lines for each in line.segments]
-        end = max([place for place, _ in logged], default=(past.lineage.line, past.last))
+        end = max([place for place, _ in logged], default=kept)
         writers = {_writer(name) for place, name in logged if place == end}
-        for name in hiding_objects(catalog, shard, max(end, (past.lineage.line, past.last)), known):
+        for name in _beyond(catalog, shard, lines, max(end, kept), known):
             if name not in after_gaps or not writers or _writer(name) in writers:
-                hidden.setdefault(shard, name)
+                yield name
+
+    for shard in [each for each in catalog.mapped if each not in catalog.before_gaps]:
+        past, lines = pasts[shard], catalog.lines.of(shard)
+        newest = [line for number, line in lines.items() if number >= past.lineage.line]
+        names = list(after(shard, newest, (past.lineage.line, past.last)))
+        # A timeline that began after the target time does not show where the previous one ended.
+        if later := _begun_later(lines, catalog.at_ms):
+            then = max([0, *[number for number in past.lineage.numbers if number < min(later)]])
+            earlier = [line for number, line in lines.items() if then <= number < min(later)]
+            names += [name for name in after(shard, earlier, (then, past.last)) if _may_precede(name, later)]
+        if names:
+            hidden[shard] = names[0]
     return hidden
+
+
+def _begun_later(lines: Mapping[int, LogLineage], at_ms: float) -> dict[int, LogLineage]:
+    """Return the timelines whose numbers, which are Unix times in seconds, show that they may have begun after `at_ms`."""
+    return {number: line for number, line in lines.items() if number and (number + 1) * 1000 > at_ms}
+
+
+def _may_precede(name: str, lines: Mapping[int, LogLineage]) -> bool:
+    """Whether an object may have been written before these timelines began."""
+    if (base := parse_base_name(name)) is not None:
+        return base.line < min(lines)
+    log = parse_log_name(name)
+    return log is not None and not any(each != log and _supersedes(log, each) for each in _logs_of(lines.values()))
+
+
+def _logs_of(lines: Iterable[LogLineage]) -> list[LogName]:
+    return [log for line in lines for each in line.segments if (log := parse_log_name(each.name))]
 
 
 def _writer(name: str) -> str:

@@ -105,6 +105,7 @@ RARER = (
     "damaged_base_kept",
     "base_without_its_pack_kept",
     "damaged_end_of_log_ignored",
+    "damaged_log_before_recovery_ignored",
     "earlier_cluster_overlooked",
     "foreign_archive_recovered",
     "unread_base_replaces_others",
