@@ -23,7 +23,7 @@ from chaos.sim.disasters.traffic import KEYS, SPACE, Traffic
 from chaos.sim.disasters.world import Halt
 from chaos.sim.faults import Link
 from chaos.sim.network import SILENCE_MS
-from cluster.archive.names import BASES
+from cluster.archive.names import BASES, PACKS
 from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
@@ -248,7 +248,9 @@ class Strikes:
         if self._machines.destroyed and not _has_system_shard(self._machines.existing, reserves=True):
             return  # the archive may have the last copy, without which no operator could repair the cluster
         world.archives.exchanging = True
+        before = world.stores.bucket.objects
         if disaster.emptied:
+            before = dict(before)
             world.stores.bucket.objects.clear()
         else:
             world.stores.replace()
@@ -256,6 +258,8 @@ class Strikes:
                 node.kill(1.0)
                 node.restart()
                 await asyncio.sleep(0.3)
+        # Cold documents exist only in packs, so the operator copies those, as the runbook requires.
+        world.stores.bucket.objects |= {path: body for path, body in before.items() if path.partition("/")[2].startswith(PACKS)}
         world.archives.exchanged(emptied=disaster.emptied)
         world.marks["archives_exchanged"] += 1
 

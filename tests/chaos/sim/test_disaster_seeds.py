@@ -38,6 +38,7 @@ FOUND = {
     7867091: "a survivor that had joined after one recovery chose shard IDs that were not above those of that recovery",
     7890991: "a cluster with five replicas was destroyed when only four spare machines were left",
     7891171: "an episode did not wait long enough for a timer on a slow clock",
+    7892043: "a disaster destroyed the only copy of cold documents, which no operator can repair",
 }
 """The regression seeds, each with the bug that it found."""
 
