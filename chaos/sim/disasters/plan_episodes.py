@@ -7,17 +7,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.split_episodes import base_of
 from chaos.sim.disasters.strikes import links_of, until
 from chaos.sim.disasters.traffic import KEYS, PATIENCE_MS
-from cluster.archive.names import LOGS, PACKS, parse_base_name
+from cluster.archive.logs import encode_log
+from cluster.archive.names import BASES, LOGS, PACKS, parse_base_name
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
 from cluster.raft.events import Propose
-from cluster.restore.catalog import read_catalog
+from cluster.raft.messages import Run
+from cluster.restore.catalog import read_catalog, sound
 from cluster.restore.restore import plan_restore
 from cluster.shard.model.document import packs_of
 from cluster.shardmap.hashing import HASH_SPACE
@@ -27,7 +31,7 @@ if TYPE_CHECKING:
     from cluster.core.node_core import NodeCore
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
-FIRST = ShardId(1)
+FIRST, SECOND = ShardId(1), ShardId(2)
 BURST_ENTRIES = 8
 SHELVING_ROUNDS = 5
 """Bounds the wait for a pack, because busy clients may keep every document from becoming cold."""
@@ -142,6 +146,62 @@ async def damaged_pack_of_base(stage: Stage) -> None:
             break
     await _lose_everything(stage, ())
     objects |= {path: body[:-5] for path, body in objects.items() if f"/{PACKS}" in path}
+
+
+async def reloaded_only_in_parent(stage: Stage) -> None:
+    """A parent reloads its cold documents and splits. The child is recovered from a reserve in which they are still cold.
+
+    Their packs are damaged while the operator plans a restore.
+    """
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    await stage.elect(FIRST, N3)
+    await stage.complete_archive()
+    await _shelve(stage)
+    stage.stall_uploads(N2, N3, N4, N5, N6, prefix=BASES)
+    stage.partition(N1)
+    await stage.write()
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.move(child, N2, N6)
+    await stage.housekeep()
+    stage.destroy(N3, N4, N5)
+    stage.restart(N1)
+    await stage.try_recovery(N3, N4, N5)
+    await until(lambda: FIRST in world.nodes[N1].core.recovery.reserved)
+    stage.destroy(N6)
+    await stage.try_recovery(N3, N4, N5, N6)
+    await base_of(stage, child)
+    await stage.ship()
+    archive = world.stores.archive_of(world.machines.cluster)
+    damaged = {path: body[:-5] for path, body in objects.items() if f"/{PACKS}" in path}
+    with patch.dict(objects, damaged), suppress(ArchiveDamaged):
+        if (base := plan_restore(archive).pasts[child].base) is not None and base.end.packs:
+            raise Violation("losses", f"a restore loses the cold documents of shard {child} without --skip-unreadable")
+    stage.resume_uploads(N2)
+
+
+async def disputed_end_of_log(stage: Stage) -> None:
+    """A new leader's only log object of a shard disagrees with another node's object. The two agree on a second shard."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    for shard in (SYSTEM_SHARD, FIRST, SECOND):
+        await stage.elect(shard, N1)
+    await stage.complete_archive()
+    stage.stall_uploads(N2)
+    for shard in (SECOND, FIRST):
+        await stage.elect(shard, N2)
+        await stage.ship()
+    await stage.write()
+    stage.resume_uploads(N2)
+    await stage.ship()
+    archive = world.stores.archive_of(world.machines.cluster)
+    ((name, pieces),) = sound(archive.logs([stage.archived_logs(N2)[-1].partition("/")[2]]))
+    differing = [
+        (part, [Run(run.first_index, Term(run.term + 1), run.payloads) for run in runs] if part.shard == FIRST else runs)
+        for part, runs in pieces
+    ]
+    with patch.dict(objects), suppress(ArchiveDamaged):
+        world.stores.store.of(archive.cluster).create(name.replace(N2, N6), encode_log(archive.cluster, 1, differing))
+        if plan_restore(archive).pasts[FIRST].last < world.nodes[N2].core.replicas[FIRST].applied:
+            raise Violation("losses", "a restore omits the commands on which log objects disagree without --skip-unreadable")
 
 
 async def damaged_end_of_log(stage: Stage) -> None:
