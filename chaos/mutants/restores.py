@@ -52,6 +52,7 @@ from cluster.restore.overlaps import Overlaps
 from cluster.restore.ownership import ProvenRanges
 from cluster.restore.provenance import Provenance
 from cluster.restore.stale import StaleCopies
+from cluster.restore.stubs import Stub
 from cluster.shard.archived import Archived, LogHold
 from cluster.shard.model import causes
 from cluster.shard.purging import Proposer
@@ -254,6 +255,26 @@ def damaged_end_of_log_ignored(patch: Patch) -> None:
 @mutant("a later timeline hides damaged log objects from a restore", _in("time-in-damaged-log"), checker="losses")
 def damaged_log_before_recovery_ignored(patch: Patch) -> None:
     patch.set(unreadable, "_begun_later", lambda *arguments: {})
+
+
+@mutant("a restore mistakes disagreeing log objects for a sequence gap", _in("disputed-end-of-log"), checker="losses")
+def disputed_log_ignored(patch: Patch) -> None:
+    compare = catalog._compare_doubles
+
+    def compare_and_forget(archive: catalog.Archive, found: catalog.Catalog) -> None:
+        compare(archive, found)
+        found.disputed.clear()
+
+    patch.set(catalog, "_compare_doubles", compare_and_forget)
+
+
+@mutant("another shard's entry counts as reloading a cold document", _in("reloaded-only-in-parent"), checker="losses")
+def reload_in_other_shard_trusted(patch: Patch) -> None:
+    def stubs(needs: dependencies._Needs) -> list[Stub]:
+        returned = {(document, chain): index for (_, document, chain), index in needs._returned.items()}
+        return [stub for stub, index in needs._shelved if returned.get((stub.document, stub.chain), 0) <= index]
+
+    patch.set(dependencies._Needs, "stubs", property(stubs))
 
 
 @mutant("a restore ends each shard at its newest archived entry", _in("payment-in-flight"), checker="states")

@@ -204,6 +204,8 @@ class Catalog:
     mapped: list[ShardId] = field(default_factory=list)
     files_unarchived: int = 0
     """The number of files that replayed commands upload and that are not in the archive. Set when a plan is checked."""
+    disputed: set[str] = field(default_factory=set)
+    """The log objects that disagree with another on a shard's entries. Their entries of other shards are still used."""
     heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
     """The archived heals, by shard and timeline."""
     abandoned: dict[ShardId, list[AbandonedRun]] = field(default_factory=dict)
@@ -601,6 +603,7 @@ def _compare_doubles(archive: Archive, catalog: Catalog) -> None:
                 if not all(left[0] == right[0] and is_same_entry(left[1], right[1]) for left, right in pairs):
                     what = f"{one.name} and {other.name} disagree on entries {first} to {last} of shard {one.shard}"
                     catalog.problems[one.name] = catalog.problems[other.name] = what
+                    catalog.disputed |= {one.name, other.name}
                     line.segments = [each for each in line.segments if each not in (one, other)]
 
 

@@ -198,8 +198,8 @@ class _Needs:
         self._problems = problems
         self._shelved: list[tuple[Stub, int]] = []
         """Each stub with the index that offloads it or, for a stub in a base, the last index that it contains."""
-        self._returned: dict[tuple[DocumentId, bytes], int] = {}
-        """By document and chain hash, the last index that loads the checkpoint again."""
+        self._returned: dict[tuple[ShardId, DocumentId, bytes], int] = {}
+        """By shard, document and chain hash, the last index that loads the checkpoint again."""
         self.code: dict[bytes, LackingCode] = {}
         self.files: set[str] = set()
 
@@ -210,8 +210,10 @@ class _Needs:
 
     @property
     def stubs(self) -> list[Stub]:
-        """The stubs that no later entry replaces with a full checkpoint."""
-        return [stub for stub, index in self._shelved if self._returned.get((stub.document, stub.chain), 0) <= index]
+        """The stubs that no later entry of their own shard replaces with a full checkpoint."""
+        return [
+            stub for stub, index in self._shelved if self._returned.get((stub.shard, stub.document, stub.chain), 0) <= index
+        ]
 
     def note_entries(self, load: Load, run: Run) -> None:
         """Collect the bundles, files and packs that the commands in `run` reference."""
@@ -230,7 +232,7 @@ class _Needs:
                     if order.cluster.hex() == self._cluster and load.keeps(document):
                         self._shelved.append((Stub(load.shard, document, order.chain, order.pack), index))
                 elif command.kind == CommandKind.UNSHELVE:
-                    state = DocumentId(command.space, command.key), decode_record(brought_back(command)[0]).chain
+                    state = load.shard, DocumentId(command.space, command.key), decode_record(brought_back(command)[0]).chain
                     self._returned[state] = max(index, self._returned.get(state, 0))
 
     def note_record(self, loads: Iterable[Load], document: DocumentId, body: bytes, unreadable: Container[str]) -> None:

@@ -62,7 +62,8 @@ def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]
         return {}
     hidden: dict[ShardId, str] = {}
     known = {*catalog.mapped, *catalog.divisions}
-    after_gaps = {each.name for line in catalog.lines.values() for each in line.segments} & catalog.problems.keys()
+    intact = {each.name for line in catalog.lines.values() for each in line.segments} - catalog.disputed
+    after_gaps = intact & catalog.problems.keys()
 
     def after(shard: ShardId, lines: list[LogLineage], kept: tuple[int, LogIndex]) -> Iterator[str]:
         if any(line.later_than(catalog.at_ms) for line in lines):
