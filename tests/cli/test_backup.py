@@ -14,6 +14,7 @@ from typer.testing import CliRunner, Result
 
 from cluster.archive.logs import decode_log
 from cluster.cli.app import app
+from cluster.cli.archive_place import ArchivePlace
 from cluster.cli.backup_plan import cut_fields, say_cut
 from cluster.errors import InvalidRequest, StorageFull, Unavailable
 from cluster.ids import ShardId
@@ -235,6 +236,23 @@ def test_a_restore_that_fails_half_way_leaves_nothing_behind(
         assert (refused.exit_code != 0, "the disk is full" in refused.output) == (True, True)
     assert not (tmp_path / "new").exists()
     assert list((tmp_path / "there").iterdir()) == []
+
+
+def test_a_restore_keeps_a_directory_that_another_has_filled_meanwhile(
+    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    target = tmp_path / "n1"
+    assert moot("restore", archive, tmp_path / "other").exit_code == 0
+    cluster = load_cluster_file(tmp_path / "other")
+
+    def overtaken(self: ArchivePlace, cluster: str) -> int:
+        (tmp_path / "other").rename(target)
+        return 2
+
+    monkeypatch.setattr(ArchivePlace, "numbered", overtaken)
+    refused = moot("restore", archive, target)
+    assert load_cluster_file(target) == cluster
+    assert (refused.exit_code, "is not empty" in refused.output) == (4, True)
 
 
 def test_an_archive_that_can_only_be_read_is_enough(archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
