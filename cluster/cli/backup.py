@@ -180,6 +180,7 @@ def restore(
         say_cut(row)
         return
     number = place.numbered(cluster)
+    _check_empty(directory)  # another restore may have filled it during planning, and a failure below clears it
     existed = directory.exists()
     os.umask(ONLY_OWNER)  # RocksDB creates its files with the umask
     written = write_directory(directory, NodeId(node_id), place.archive(cluster), plan, number)
