@@ -49,6 +49,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     node_maintenance.py    `moot node maintenance`
     backup.py              `moot backup`
     backup_plan.py         renders the plan of a restore
+    restore_target.py      locks the directory that a restore writes to
     archive_place.py       the archive store that a command reads, and its options
     config.py              `moot config show`, and the settings of a node as flags
 

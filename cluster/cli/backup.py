@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import os
 import shlex
-import shutil
 import time
 from contextlib import closing
 from datetime import UTC, datetime
@@ -19,7 +18,8 @@ from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
 from cluster.cli.backup_plan import cut_fields, say_cut, say_shards, say_unarchived, shard_rows
 from cluster.cli.output import changing, command, err, if_json, out, progress, say, styled, table, wants_json
 from cluster.cli.reach import Cluster
-from cluster.command_errors import Exit, Refused, WrongUsage
+from cluster.cli.restore_target import check_empty, claimed
+from cluster.command_errors import Exit, WrongUsage
 from cluster.errors import ArchiveDamaged, InvalidRequest
 from cluster.ids import NodeId, check_node
 from cluster.overview.words import counted, moment, size
@@ -157,7 +157,7 @@ def restore(
 
     check_node(node_id)
     at_ms = _moment_ms(at) if at else math.inf
-    _check_empty(directory)
+    check_empty(directory)
     place = ArchivePlace(store, machine, key_file)
     cluster = place.chosen(cluster)
     with progress("reading", None) as advance:
@@ -180,21 +180,15 @@ def restore(
         say_cut(row)
         return
     number = place.numbered(cluster)
-    _check_empty(directory)  # another restore may have filled it during planning, and a failure below clears it
-    existed = directory.exists()
+    say_cut(row)  # first, because an interruption may leave a directory that can be started
     os.umask(ONLY_OWNER)  # RocksDB creates its files with the umask
     written = write_directory(directory, NodeId(node_id), place.archive(cluster), plan, number)
-    try:
-        with progress("restoring", len(plan.objects)) as advance, closing(written):
-            for _ in written:
-                advance()
-    except BaseException:
-        _clear(directory, existed)
-        raise
+    with claimed(directory), progress("restoring", len(plan.objects)) as advance, closing(written):
+        for _ in written:
+            advance()
     start = f"moot node start --node-id {node_id} --data-dir {shlex.quote(str(directory))} --host ADDRESS"
     if_json({**row, "next": start})
     say(f"{directory} has {extent}")
-    say_cut(row)
     if plan.metadata.access.secure:
         say("the cluster is secure, and has new secrets: its users need new tokens")
     say(f"next: {start}")
@@ -255,24 +249,6 @@ def _moment_ms(text: str) -> float:
 
 
 # -- the directory -----------------------------------------------------------------------------------------------------------
-
-
-def _check_empty(directory: Path) -> None:
-    """Raise CommandFailed unless the directory is empty or does not exist."""
-    if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
-        raise Refused(
-            f"{directory} is not empty",
-            next_step="choose a new directory: a restore never overwrites existing data",
-            reason="NOT_EMPTY",
-        )
-
-
-def _clear(directory: Path, existed: bool) -> None:
-    """Remove the files of an unfinished restore."""
-    for each in directory.iterdir() if directory.exists() else ():
-        shutil.rmtree(each) if each.is_dir() else each.unlink()
-    if not existed and directory.exists():
-        directory.rmdir()
 
 
 # -- output ------------------------------------------------------------------------------------------------------------------

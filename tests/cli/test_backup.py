@@ -16,6 +16,7 @@ from cluster.archive.logs import decode_log
 from cluster.cli.app import app
 from cluster.cli.archive_place import ArchivePlace
 from cluster.cli.backup_plan import cut_fields, say_cut
+from cluster.cli.restore_target import claimed
 from cluster.errors import InvalidRequest, StorageFull, Unavailable
 from cluster.ids import ShardId
 from cluster.node.membership.cluster_file import load_cluster_file
@@ -253,6 +254,14 @@ def test_a_restore_keeps_a_directory_that_another_has_filled_meanwhile(
     refused = moot("restore", archive, target)
     assert load_cluster_file(target) == cluster
     assert (refused.exit_code, "is not empty" in refused.output) == (4, True)
+
+
+def test_two_restores_never_share_a_directory(archive: Path, tmp_path: Path) -> None:
+    with claimed(tmp_path / "n1"):
+        refused = moot("restore", archive, tmp_path / "n1")
+    assert (refused.exit_code, "another restore" in refused.output) == (4, True)
+    assert list((tmp_path / "n1").iterdir()) == []
+    assert moot("restore", archive, tmp_path / "n1").exit_code == 0
 
 
 def test_an_archive_that_can_only_be_read_is_enough(archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,45 @@
+"""Guards the directory that `moot backup restore` writes to, so that a restore deletes only its own files."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from cluster.command_errors import Refused
+
+
+def check_empty(directory: Path) -> None:
+    """Raise Refused unless the directory is empty or does not exist."""
+    if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
+        raise _occupied(f"{directory} is not empty")
+
+
+@contextmanager
+def claimed(directory: Path) -> Iterator[None]:
+    """Lock an empty directory against other restores, and clear it if the block fails. Raises Refused."""
+    existed = directory.exists()
+    with ExitStack() as stack:
+        try:
+            directory.mkdir(parents=True, exist_ok=True)
+            descriptor = os.open(directory, os.O_RDONLY)
+            stack.callback(os.close, descriptor)
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise _occupied(f"another restore is writing to {directory}") from None
+        check_empty(directory)  # it may have been filled during planning
+        try:
+            yield
+        except BaseException:
+            for each in directory.iterdir():
+                shutil.rmtree(each) if each.is_dir() else each.unlink()
+            if not existed:
+                directory.rmdir()
+            raise
+
+
+def _occupied(why: str) -> Refused:
+    return Refused(why, next_step="choose a new directory: a restore never overwrites existing data", reason="NOT_EMPTY")
