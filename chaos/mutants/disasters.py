@@ -184,7 +184,7 @@ def shard_id_reused(patch: Patch) -> None:
     before = patch.set(recoveries, "_above", above)
 
 
-@mutant("a recovery skips more shard ids than the next one accounts for", _in("zombie-shard-id"), checker="meanings")
+@mutant("a recovery skips more shard ids than the next one accounts for", _in("shard-id-after-recoveries"), checker="meanings")
 def shard_ids_skipped_twice(patch: Patch) -> None:
     def next_block(sources: Sources, *arguments: Any) -> Any:
         return before(sources, *arguments) + sources.next_shard // planner.SHARD_IDS_SKIPPED * planner.SHARD_IDS_SKIPPED

@@ -196,17 +196,17 @@ def erasure_of_renamed_shard_overlooked(patch: Patch) -> None:
     patch.set(erased, "_pasts_by_source", lambda layout: {each.shard: layout.pasts[each.shard] for each in layout.shards})
 
 
-@mutant("an abandoned child brings back what its parent erased", _in("zombie-child-after-erasure"), checker="archives")
+@mutant("an abandoned child brings back what its parent erased", _in("abandoned-child-after-erasure"), checker="archives")
 def erasure_by_heir_overlooked(patch: Patch) -> None:
     patch.set(erased, "_erased_by_heirs", lambda *arguments: ())
 
 
-@mutant("a stale range brings back what a living child erased", _in("zombie-range-after-erasure"), checker="archives")
+@mutant("a stale range brings back what a living child erased", _in("stale-range-after-erasure"), checker="archives")
 def erasure_in_stale_range_overlooked(patch: Patch) -> None:
     patch.set(erased, "_erased_in_stale_ranges", lambda *arguments: ())
 
 
-@mutant("`--before-gaps` has no last resort", _in("zombie-child-as-last-resort"), checker="archives")
+@mutant("`--before-gaps` has no last resort", _in("abandoned-child-as-last-resort"), checker="archives")
 def last_resort_omitted(patch: Patch) -> None:
     patch.set(restore, "salvage", lambda *arguments: None)
 

@@ -75,8 +75,11 @@ PREPARATIONS = {
 """The weights of the actions between the losses of a composed run."""
 
 
-def draw_disasters(seed: int) -> Scenario:
-    """Generate the scenario for a seed."""
+def draw_disasters(seed: int, episode: str = "") -> Scenario:
+    """Generate the scenario for a seed.
+
+    episode: replaces the episode that the seed draws, if any. That draw changes whenever an episode is added.
+    """
     streams = Streams(seed)
     source = streams.named("disasters")
     limits = _draw_limits(streams, source)
@@ -106,7 +109,8 @@ def draw_disasters(seed: int) -> Scenario:
     source = streams.named("scripted")
     if source.random() >= SCRIPTED:
         return scenario
-    episode = source.choice(sorted(EPISODES))
+    chosen = source.choice(sorted(EPISODES))
+    episode = episode or chosen
     later = [_draw_disaster(source, archived=EPISODES[episode].archive is not None) for _ in range(source.choice((0, 1)))]
     return _with_episode(scenario, episode, replace(plan, disasters=tuple(later)))
 

@@ -239,7 +239,7 @@ async def lost_split(stage: Stage) -> None:
 
 
 @_episode(nodes=4, quiet=True, replication_factor=4, extra_ms=15_000.0)
-async def zombie_shard_id(stage: Stage) -> None:
+async def shard_id_after_recoveries(stage: Stage) -> None:
     """A split follows each of three recoveries. No source has the earlier records, but the second has the first child."""
     for shard in (SYSTEM_SHARD, FIRST):
         await stage.elect(shard, N4)
@@ -730,14 +730,16 @@ _episode(archive=PROMPT, quiet=True)(identity_episodes.foreign_archive)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.unread_foreign_archive)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.restored_node_lost)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True)(overlap_episodes.younger_child_at_same_hash)
-_episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(overlap_episodes.zombie_child_after_erasure)
+_episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(overlap_episodes.abandoned_child_after_erasure)
 _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True, extra_ms=5_000.0)(
-    overlap_episodes.zombie_child_as_last_resort
+    overlap_episodes.abandoned_child_as_last_resort
 )
-_episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.zombie_range_after_erasure)
-_episode(nodes=5, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.zombie_state_before_erasure)
-_episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=25_000.0)(overlap_episodes.zombie_unrecorded_shard_id)
-_episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(upgrade_episodes.zombie_upgrade_isolation)
-_episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=10_000.0)(overlap_episodes.zombie_sibling_erasure)
-_episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.zombie_unknown_child)
-_episode(archive=PROMPT, quiet=True)(overlap_episodes.zombie_while_interrupted)
+_episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_after_erasure)
+_episode(nodes=5, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.state_before_erasure)
+_episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=25_000.0)(overlap_episodes.unrecorded_shard_id)
+_episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(
+    upgrade_episodes.isolation_at_repeated_fork
+)
+_episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=10_000.0)(overlap_episodes.erasure_in_sibling)
+_episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.child_unknown_to_survivor)
+_episode(archive=PROMPT, quiet=True)(overlap_episodes.archive_after_interruption)

@@ -355,7 +355,7 @@ async def younger_child_at_same_hash(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def zombie_child_after_erasure(stage: Stage) -> None:
+async def abandoned_child_after_erasure(stage: Stage) -> None:
     """A parent erases a history in its abandoned child's range, and splits again. The archived map still has that child."""
     world = stage.world
     archive = world.stores.archive_of(world.machines.cluster)
@@ -385,7 +385,7 @@ async def zombie_child_after_erasure(stage: Stage) -> None:
     stage.resume_uploads(N4)
 
 
-async def zombie_child_as_last_resort(stage: Stage) -> None:
+async def abandoned_child_as_last_resort(stage: Stage) -> None:
     """A recovery abandons a child. The parent splits off part of that range in a gap, and the rest after its next base.
 
     The archived map has none of the children when all nodes are destroyed.
@@ -420,7 +420,7 @@ async def zombie_child_as_last_resort(stage: Stage) -> None:
     stage.destroy_all()
 
 
-async def zombie_range_after_erasure(stage: Stage) -> None:
+async def stale_range_after_erasure(stage: Stage) -> None:
     """A living child erases a history before it has a base. Only its recovered parent's stale range can restore that child."""
     world = stage.world
     await _load_parent_beside_child(stage, is_archived=False)
@@ -433,7 +433,7 @@ async def zombie_range_after_erasure(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def zombie_state_before_erasure(stage: Stage) -> None:
+async def state_before_erasure(stage: Stage) -> None:
     """A parent erases a history after a gap, and keeps its quorum. Its lost child is recovered from before the gap."""
     world = stage.world
     await elect_and_archive(stage, system=N2)
@@ -457,7 +457,7 @@ async def zombie_state_before_erasure(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def zombie_sibling_erasure(stage: Stage) -> None:
+async def erasure_in_sibling(stage: Stage) -> None:
     """A recovered child ships its parent's erasure again. The document is in a sibling that is restored from before it."""
     world = stage.world
     at, key = sorted((key_hash(SPACE, each), each) for each in KEYS)[-2]
@@ -494,7 +494,7 @@ async def zombie_sibling_erasure(stage: Stage) -> None:
     objects.update(missing)
 
 
-async def zombie_unknown_child(stage: Stage) -> None:
+async def child_unknown_to_survivor(stage: Stage) -> None:
     """A child outlives its parent's recovery. The next survivor does not know it, and loads the parent's stale range."""
     world = stage.world
     await elect_and_archive(stage, system=N4)
@@ -529,7 +529,7 @@ async def zombie_unknown_child(stage: Stage) -> None:
     await stage.try_recovery(N1, N4)
 
 
-async def zombie_unrecorded_shard_id(stage: Stage) -> None:
+async def unrecorded_shard_id(stage: Stage) -> None:
     """A recovery loads a child whose ID is lost, and a split follows. The next recovery knows only that child."""
     world = stage.world
     await elect_and_archive(stage, system=N3)
@@ -554,7 +554,7 @@ async def zombie_unrecorded_shard_id(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
-async def zombie_while_interrupted(stage: Stage) -> None:
+async def archive_after_interruption(stage: Stage) -> None:
     """A recovery is interrupted before it is recorded. The archive has a child that the recovered shard map lacks."""
     await elect_and_archive(stage, system=N3)
     stage.partition(N1)

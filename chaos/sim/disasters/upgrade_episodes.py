@@ -86,7 +86,7 @@ async def upgrade_isolation_after_padding(stage: Stage) -> None:
     await _restore_and_check(stage, *await _isolate_beside_old_node(stage, old=N4))
 
 
-async def zombie_upgrade_isolation(stage: Stage) -> None:
+async def isolation_at_repeated_fork(stage: Stage) -> None:
     """Two recoveries fork at the same entry. The archived metadata has only the first, and an isolation in its timeline."""
     world = stage.world
     await elect_and_archive(stage, system=N4)

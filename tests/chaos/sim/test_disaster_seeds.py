@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from chaos.sim.batch import DISASTERS
+from chaos.sim.disasters.draw import draw_disasters
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
 from cluster.restore.catalog import Catalog
@@ -41,12 +42,21 @@ FOUND = {
     7892043: "a disaster destroyed the only copy of cold documents, which no operator can repair",
 }
 """The regression seeds, each with the bug that it found."""
+EPISODES = {
+    7800070: "padded-log",
+    7830082: "stale-range-beside-gap",
+    7867082: "archive-lost-with-code",
+    7890991: "reserve-ahead-of-archive",
+    7891171: "parked-during-base",
+    7892043: "packs-deleted",
+}
+"""The episodes with which those seeds began."""
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", FOUND)
 def test_a_regression_seed_passes(seed):
-    outcome = run(DISASTERS.draw(seed))
+    outcome = run(draw_disasters(seed, EPISODES.get(seed, "")))
     assert not outcome.failed, "\n".join(failure_lines(outcome, suite=DISASTERS))
 
 
