@@ -578,6 +578,7 @@ _episode(archive=TINY_LOGS, uses_archive=False, quiet=True)(line_episodes.reship
 _episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_before_overwrite)
 _episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_in_damaged_log)
 _episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_in_reshipped_log)
+_episode(archive=TINY_LOGS, uses_archive=False, quiet=True, extra_ms=10_000.0)(line_episodes.time_in_damaged_reshipped_log)
 _episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_before_two_recoveries)
 _episode(archive=PROMPT, quiet=True)(line_episodes.first_logs_of_boot_deleted)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(line_episodes.base_beyond_log)

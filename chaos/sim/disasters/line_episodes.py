@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 from unittest.mock import patch
@@ -304,6 +305,41 @@ async def time_before_two_recoveries(stage: Stage) -> None:
     pasts = plan.pasts
     if short := [shard for shard, end in ends.items() if pasts[shard].last < end or not pasts[shard].lineage.includes(0, end)]:
         raise Violation("losses", f"a restore omits commands of the shards {short}, and reports {plan.left_out}")
+
+
+async def time_in_damaged_reshipped_log(stage: Stage) -> None:
+    """Like `time_before_two_recoveries`, but the objects from the last command to the first fork are damaged or deleted."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    await stage.complete_archive()
+    for shard, leader in ((SYSTEM_SHARD, N2), (FIRST, N3)):
+        await stage.elect(shard, leader)
+        await stage.demote_followers(shard)
+    stage.ignore_invitations(N2, FIRST)
+    await stage.ship()
+    stage.stall_uploads(N3)
+    stage.partition(N2)
+    await stage.write(KEYS[:1], times=4)
+    await stage.housekeep()
+    last, at_ms = world.nodes[N1].core.replicas[FIRST].settled, world.true_wall_ms
+    await stage.housekeep()
+    stage.stall_uploads(N1, prefix=BASES)
+    for lost in (N3, N1):
+        stage.destroy(lost)
+        await stage.try_recovery(lost)
+        for _ in range(2):
+            await stage.write(KEYS[:1])
+            await stage.ship()
+    archive = world.stores.archive_of(world.machines.cluster)
+    if plan_restore(archive, at_ms).pasts[FIRST].last < last:
+        raise Violation("losses", "a restore from an intact archive omits commands that only the first recovery shipped")
+    _, line = sorted(read_catalog(archive).lines.of(FIRST).items())[1]
+    names = tuple([each.name for each in line.segments if each.first <= line.lineage.fork and last <= each.last])
+    damaged = {path: body[:-5] for path, body in objects.items() if path.endswith(names)}
+    others = {path: body for path, body in objects.items() if path not in damaged}
+    for stored in (others | damaged, others):
+        with patch.dict(objects, stored, clear=True), suppress(ArchiveDamaged):
+            if (end := plan_restore(archive, at_ms).pasts[FIRST].last) < last:
+                raise Violation("losses", f"a restore ends at entry {end} instead of {last} without --skip-unreadable")
 
 
 async def first_logs_of_boot_deleted(stage: Stage) -> None:
