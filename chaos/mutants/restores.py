@@ -257,6 +257,11 @@ def damaged_log_before_recovery_ignored(patch: Patch) -> None:
     patch.set(unreadable, "_begun_later", lambda *arguments: {})
 
 
+@mutant("a survivor's first log object hides its damaged ones", _in("time-in-damaged-reshipped-log"), checker="losses")
+def damaged_reshipped_log_ignored(patch: Patch) -> None:
+    patch.set(unreadable, "_logs_from_forks", unreadable._logs_of)
+
+
 @mutant("a restore mistakes disagreeing log objects for a sequence gap", _in("disputed-end-of-log"), checker="losses")
 def disputed_log_ignored(patch: Patch) -> None:
     compare = catalog._compare_doubles

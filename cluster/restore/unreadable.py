@@ -95,15 +95,21 @@ def _begun_later(lines: Mapping[int, LogLineage], at_ms: float) -> dict[int, Log
 
 
 def _may_precede(name: str, lines: Mapping[int, LogLineage]) -> bool:
-    """Whether an object may have been written before these timelines began."""
+    """Whether an object may have entries from before these timelines began."""
     if (base := parse_base_name(name)) is not None:
         return base.line < min(lines)
     log = parse_log_name(name)
-    return log is not None and not any(each != log and _supersedes(log, each) for each in _logs_of(lines.values()))
+    return log is not None and not any(each != log and _supersedes(log, each) for each in _logs_from_forks(lines.values()))
 
 
 def _logs_of(lines: Iterable[LogLineage]) -> list[LogName]:
     return [log for line in lines for each in line.segments if (log := parse_log_name(each.name))]
+
+
+def _logs_from_forks(lines: Iterable[LogLineage]) -> list[LogName]:
+    """Return the log objects that reach their timeline's fork. Before those, a survivor ships the earlier timeline."""
+    own = [each for line in lines for each in line.segments if each.last >= line.lineage.fork]
+    return [log for each in own if (log := parse_log_name(each.name))]
 
 
 def _writer(name: str) -> str:

@@ -106,6 +106,7 @@ RARER = (
     "base_without_its_pack_kept",
     "damaged_end_of_log_ignored",
     "damaged_log_before_recovery_ignored",
+    "damaged_reshipped_log_ignored",
     "disputed_log_ignored",
     "reload_in_other_shard_trusted",
     "earlier_cluster_overlooked",
