@@ -6,6 +6,7 @@ import json
 import shutil
 from base64 import b64encode
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -262,6 +263,15 @@ def test_two_restores_never_share_a_directory(archive: Path, tmp_path: Path) -> 
     assert (refused.exit_code, "another restore" in refused.output) == (4, True)
     assert list((tmp_path / "n1").iterdir()) == []
     assert moot("restore", archive, tmp_path / "n1").exit_code == 0
+
+
+def test_an_interrupted_restore_deletes_only_its_own_files(archive: Path, tmp_path: Path) -> None:
+    outer = tmp_path / "moot"
+    with suppress(KeyboardInterrupt), claimed(outer):
+        (outer / "store").mkdir()
+        assert moot("restore", archive, outer / "n1").exit_code == 0
+        raise KeyboardInterrupt
+    assert list(outer.glob("*")) == [outer / "n1"]
 
 
 def test_an_archive_that_can_only_be_read_is_enough(archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
