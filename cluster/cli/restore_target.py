@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from cluster.command_errors import Refused
+from cluster.own_folders import IGNORE_FILE
 
 
 def check_empty(directory: Path) -> None:
@@ -20,7 +21,9 @@ def check_empty(directory: Path) -> None:
 
 @contextmanager
 def claimed(directory: Path) -> Iterator[None]:
-    """Lock an empty directory against other restores, and clear it if the block fails. Raises Refused."""
+    """Lock an empty directory against other restores, and delete the node's files if the block fails. Raises Refused."""
+    from cluster.node.membership.data_directory import NAMES
+
     existed = directory.exists()
     with ExitStack() as stack:
         try:
@@ -34,9 +37,9 @@ def claimed(directory: Path) -> Iterator[None]:
         try:
             yield
         except BaseException:
-            for each in directory.iterdir():
+            for each in [path for name in (*NAMES, IGNORE_FILE) for path in directory.glob(name)]:
                 shutil.rmtree(each) if each.is_dir() else each.unlink()
-            if not existed:
+            if not (existed or any(directory.iterdir())):
                 directory.rmdir()
             raise
 
