@@ -11,6 +11,7 @@
 | archives | no new object makes a restore lose commands that the operator has not abandoned | `growth.py` |
 | archives | a point-in-time restore omits no archived command silently | `targets.py` |
 | archives | the same holds for reordered uploads, damaged objects and retention, in composed runs | `restores.py` |
+| archives | corruption makes no restore lose commands silently, even those without an intact copy | `corruption.py` |
 
 `folder.py` lets the checkers read an archive without affecting the run.
 """

@@ -16,6 +16,7 @@ import random
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from chaos.checkers.disasters.corruption import check_corruption
 from chaos.checkers.disasters.targets import Contents, Trial
 from chaos.checkers.violation import Violation
 from chaos.sim.store import SimulatedStore
@@ -65,6 +66,7 @@ def check_restores(world: DisasterWorld) -> None:
                 delayed = _delayed(uploads, trial.lost_ms, source)
                 trial = trial._replace(missing=delayed[source.randint(0, len(delayed)) :])
             contents.check(trial._replace(at_ms=math.inf, latest=False) if source.random() < 0.2 else trial)
+        check_corruption(world, contents, uploaded_ms)
 
 
 def _delayed(uploads: dict[str, int], lost_ms: int, source: random.Random) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -45,6 +45,7 @@ class Trial(NamedTuple):
 
     missing: the earlier objects that had not arrived by then, or that the store has lost.
     corrupt: the objects that the store has damaged.
+    disputed: log objects, each with a shard on whose entries another object disagrees with it.
     """
 
     cluster: str
@@ -54,6 +55,7 @@ class Trial(NamedTuple):
     before_gaps: bool = True
     missing: tuple[str, ...] = ()
     corrupt: tuple[str, ...] = ()
+    disputed: tuple[tuple[str, ShardId], ...] = ()
 
 
 class _Copy(NamedTuple):
@@ -175,6 +177,8 @@ class Contents:
     def plan(self, trial: Trial) -> Plan:
         """Plan the restore of a trial. Raises the errors of `plan_restore`."""
         folder = Folder(self._world.stores.bucket, self._cluster, self._absent(trial), trial.corrupt)
+        for name, shard in trial.disputed:
+            folder.dispute(name, shard)
         archive = Archive(folder, self._cluster)
         return plan_restore(archive, trial.at_ms, latest=trial.latest, before_gaps=trial.before_gaps, read_files=False)
 
@@ -194,15 +198,32 @@ class Contents:
         hidden |= {base.end for base in map(parse_base_name, hidden) if base is not None}
         world.marks["targets_checked"] += 1
         for key, commands in world.journals.commands.items():
-            shard = _shard_of(plan, key)
-            for command in () if plan.omits(DocumentId(SPACE, key)) else commands:
+            for command in commands:
                 copies = [each for each in self._copies.get(command, ()) if each.name not in hidden]
-                if not copies or command.wall_ms > trial.at_ms or self._restores(plan.pasts[shard], command, copies):
+                if not copies or not self.omits_silently(trial, plan, command, hidden):
                     continue
-                is_reported = _reported_from_ms(plan, {shard, *[each.shard for each in copies]}) <= command.wall_ms
-                if not is_reported and not world.journals.is_given_up(key, command, by_ms=min(trial.at_ms, trial.lost_ms)):
+                if not world.journals.is_given_up(key, command, by_ms=min(trial.at_ms, trial.lost_ms)):
                     what = f"'{command.line}' of {key}, entry {command.logged} in {copies[0].name}"
                     raise Violation("archives", f"a restore silently omits {what}: {trial}")
+
+    def omits_silently(self, trial: Trial, plan: Plan, command: Acknowledged, hidden: Container[str] = ()) -> bool:
+        """Whether a command from before the target time is neither restored nor reported.
+
+        hidden: the objects whose copies of the command are disregarded.
+        """
+        key = self._keys[command]
+        shard, copies = _shard_of(plan, key), [each for each in self._copies.get(command, ()) if each.name not in hidden]
+        return not (
+            command.wall_ms > trial.at_ms
+            or plan.omits(DocumentId(SPACE, key))
+            or self._restores(plan.pasts[shard], command, copies)
+            or _reported_from_ms(plan, {shard, *[each.shard for each in copies]}) <= command.wall_ms
+        )
+
+    def newest_copies(self, commands: Iterable[Acknowledged]) -> list[_Copy]:
+        """Return the first archived copy of each document's last command among `commands`."""
+        newest = {self._keys[each]: each for each in commands if each in self._copies}
+        return [self._copies[each][0] for each in newest.values()]
 
     def _restores(self, past: RestoreSource, command: Acknowledged, copies: list[_Copy]) -> bool:
         """Whether a restore source loads or replays a copy of a command. A stub is trusted to cover its base's entries."""

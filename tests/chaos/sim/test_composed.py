@@ -9,7 +9,7 @@ from chaos.sim.disasters.plan import Action
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
 from cluster.archive.retention import Needed
-from cluster.restore import restore
+from cluster.restore import catalog, restore, unreadable
 from tests.seeds import first_seed, fuzz_seed
 
 FRESH_SEEDS = 20
@@ -54,9 +54,24 @@ def test_a_regression_seed_passes(seed):
     [
         (restore, "newest_sources", [], 244, "uploads have made a restore lose"),
         (restore, "audited", [], 200, "silently omits"),
+        (restore, "hidden_from_restore", {}, 7875002, "corruption makes"),
+        (unreadable, "_begun_later", {}, 7875002, "corruption makes"),
         (Needed, "has_base", False, 200, "retention has made"),
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch, owner, name, result, first, violation):
     monkeypatch.setattr(owner, name, lambda *arguments, **options: result)
     assert any(violation in run(COMPOSED.draw(seed)).violation for seed in range(first, first + 60))
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_an_ignored_dispute_is_found(monkeypatch):
+    compare = catalog._compare_doubles
+
+    def compare_and_forget(archive, found):
+        compare(archive, found)
+        found.disputed.clear()
+
+    monkeypatch.setattr(catalog, "_compare_doubles", compare_and_forget)
+    assert "corruption makes" in run(COMPOSED.draw(7875012)).violation
