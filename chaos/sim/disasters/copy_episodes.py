@@ -5,6 +5,7 @@ In most of them, N1 misses a split, a recovery leaves the child with a single re
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
@@ -12,6 +13,7 @@ from chaos.sim.disasters.split_episodes import base_of
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
+from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import Origin
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.storage import keys
@@ -266,6 +268,26 @@ async def base_over_corrupt_reserve(stage: Stage) -> None:
     command.cancel()
     if not node.core.replicas[FIRST].raft.configuration.voters and FIRST not in node.core.recovery.reserved:
         raise Violation("losses", f"{N1} has erased its copy of shard {FIRST} before the base is durable")
+
+
+async def base_after_confirmation(stage: Stage) -> None:
+    """The confirmed plan continues from N1, which then finds a corrupt document. The archive has the same entries."""
+    world = stage.world
+    await stage.write()
+    await stage.complete_archive()
+    await stage.housekeep()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.dry_run(N2, N3, only=frozenset())  # waits until N1 has noticed the loss
+    archive = world.stores.archive_of(world.machines.cluster)
+    work = Recovery(world.machines.places, frozenset([N2, N3]), open_archive=lambda _: archive)
+    plan = await work.plan()
+    _find_fault(stage, diverged=False)
+    with suppress(RecoveryInterrupted):
+        await work.carry_out(plan, "an episode", lambda _: None)
+        if any(each.shard == FIRST and each.origin is Origin.SURVIVOR for each in plan.shards):
+            raise Violation("losses", f"a base has replaced the only command history of shard {FIRST} without a warning")
+    await stage.try_recovery(N2, N3)
 
 
 async def corrupt_reserve_after_fork(stage: Stage) -> None:

@@ -15,6 +15,8 @@ from cluster.overview.status import overview_data
 from cluster.session.operations import Kind, Operation
 from cluster.shard.model.document import packs_of
 from cluster.shardmap.hashing import key_hash
+from cluster.storage import keys
+from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -92,7 +94,12 @@ async def unread_foreign_archive(stage: Stage) -> None:
     await _lose_majority_of_second_history(stage, unreadable=(LOGS,))
 
 
-async def _lose_majority_of_second_history(stage: Stage, unreadable: tuple[str, ...]) -> None:
+async def foreign_archive_lost_log(stage: Stage) -> None:
+    """Like `unread_foreign_archive`, but the only replica that differs from the archive is stopped: its vote is unreadable."""
+    await _lose_majority_of_second_history(stage, unreadable=(LOGS,), loses_log=True)
+
+
+async def _lose_majority_of_second_history(stage: Stage, unreadable: tuple[str, ...], *, loses_log: bool = False) -> None:
     """Roll back all data directories, then destroy a majority and recover.
 
     The archive is emptied and refilled before the rollback, so the archived log begins after the end of the survivor's log.
@@ -118,6 +125,11 @@ async def _lose_majority_of_second_history(stage: Stage, unreadable: tuple[str, 
     stage.expect_no_loss()
     await stage.ship()
     stage.destroy(N2, N3)
+    if loses_log:
+        node, vote = world.nodes[N1], keys.shard_meta(FIRST, keys.SHARD_HARD_STATE)
+        node.kill(1.0)
+        node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), [vote])
+        node.restart()
     await stage.recover()
     world.stores.unreadable = ()
     await _replace_archive(stage)
