@@ -161,6 +161,10 @@ class ShardRecovery:
         ends_in_older_term = is_same_log and self.extent.term < other.extent.term < UNKNOWN_TERM
         return self.recency < other.recency or self.reach < other.reach or ends_in_older_term
 
+    def deletes_history_of(self, other: ShardRecovery) -> bool:
+        """Return whether this replaces a survivor with a base, while another plan for the same hashes keeps its history."""
+        return self.origin is Origin.ARCHIVE and self.has_replica and other.origin in (Origin.SURVIVOR, Origin.PARENT)
+
     def falls_short_of(self, agreed: Continuation) -> bool:
         """Return whether this keeps less than an earlier run's plan for the shard, or deletes a copy not named in that plan."""
         told = agreed.extent
@@ -239,6 +243,11 @@ class RecoveryPlan:
                 what = f"{min(unnamed)} has more entries of shard {each.shard} than the plan keeps"
                 raise NothingSurvives(
                     f"{what}, and the confirmed plan did not include deleting that node's copy", shards=each.shard
+                )
+            if any(each.deletes_history_of(told) for told in same + overlapping):
+                what = f"shard {each.shard} must now be loaded from the archive"
+                raise NothingSurvives(
+                    f"{what}, and the confirmed plan did not include deleting its command history", shards=each.shard
                 )
             if not same and not (overlapping and overlapping[0].start <= each.start):
                 raise StaleConfiguration(f"shard {each.shard} has also lost its majority, but was not in the plan")
