@@ -58,6 +58,7 @@ class Salvage:
     The constructor raises StorageDamaged if the replica cannot be salvaged.
 
     first: the configuration that applies if the log has no snapshot.
+    log: the log before the salvage, for reading only.
     applied: all checkpoints include the entries up to this index.
     saved: an upper bound for the checkpoints. No checkpoint includes an entry that is after both this index and the end of the
     log.
@@ -71,6 +72,7 @@ class Salvage:
     def __init__(self, engine: Engine, shard: ShardId, first: Configuration) -> None:
         self._engine, self._shard = engine, shard
         log, knows_votes = ShardLog.open_damaged(engine, shard)
+        self.log = log
         self.records = records = RecordStore(engine, shard)
         Isolations(records, log)  # raises if this metadata is corrupt, because the replica could not be opened
         Amnesia(records, 0)
@@ -131,6 +133,14 @@ class Salvage:
             return lacking.first, lacking.last
         return LogIndex(0), self.saved
 
+    @property
+    def archived(self) -> Archived | None:
+        """The stored archiving progress, or None if it is missing or unreadable."""
+        with suppress(StorageDamaged, msgspec.DecodeError):
+            body = self.records.transfer_note(keys.SHARD_ARCHIVED)
+            return None if body is None else msgspec.msgpack.decode(body, type=Archived)
+        return None
+
     def as_corrupt(self, why: str) -> Unsalvageable:
         """Return the description of this replica once one of its checkpoints has turned out to be unreadable."""
         line, saved = self.configuration.lineage.line, max(self.saved, self.last_index)
@@ -174,12 +184,10 @@ class Salvage:
 
     def _note_gap(self, batch: Batch) -> None:
         """Record a gap if unarchived entries are truncated. A new timeline would otherwise expect them in its parent."""
-        with suppress(StorageDamaged, msgspec.DecodeError):  # without stored progress, nothing counts as archived
-            body = self.records.transfer_note(keys.SHARD_ARCHIVED)
-            archived = None if body is None else msgspec.msgpack.decode(body, type=Archived)
-            if archived is not None and max(archived.through, archived.base) < self._cut:
-                with_gap = msgspec.structs.replace(archived, gap=True)
-                self.records.put_transfer_note(batch, keys.SHARD_ARCHIVED, msgspec.msgpack.encode(with_gap))
+        archived = self.archived  # without stored progress, nothing counts as archived
+        if archived is not None and max(archived.through, archived.base) < self._cut:
+            with_gap = msgspec.structs.replace(archived, gap=True)
+            self.records.put_transfer_note(batch, keys.SHARD_ARCHIVED, msgspec.msgpack.encode(with_gap))
 
     def _cut_histories(self, batch: Batch) -> None:
         """Delete the history rows that are ahead of their checkpoints. Replay restores those whose entries are still in the

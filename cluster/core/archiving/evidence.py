@@ -6,18 +6,21 @@ the decision.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from cluster.core.archiving.survey import Fingerprint, fingerprint_of
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
-from cluster.raft.core import Raft
+from cluster.raft.messages import Run
 from cluster.shard.replica import ShardReplica
+from cluster.shard.salvage import Salvage
 
 ENTRIES_MAX: Final = 256
 """The maximum number of entries to read to find one with a timestamp. Each election adds an entry without one."""
+
+ReadRuns = Callable[[LogIndex, LogIndex, int], list[Run]]
 
 
 class LogEvidence(NamedTuple):
@@ -51,17 +54,21 @@ class Evidence(NamedTuple):
 
 def gather_evidence(
     replicas: Mapping[ShardId, ShardReplica],
+    stopped: Mapping[ShardId, Salvage],
     directories: Mapping[NodeId, bytes],
     archive: bytes,
     ends: Mapping[ShardId, LogIndex],
 ) -> Evidence:
     """Collect this node's evidence about an archive.
 
+    stopped: the reserves and the replicas with a lost log, which the archive could replace too.
     archive: the archive's id as stored in `Archived`; empty if it has none.
     ends: the last archived index in each replica's timeline.
     """
     notes = [each.stored.archived() if each.archive is None else each.archive.archived for each in replicas.values()]
+    notes += [note for each in stopped.values() if (note := each.archived) is not None]
     logs = [_log_evidence(replica, ends[shard]) for shard, replica in sorted(replicas.items()) if shard in ends]
+    logs += [_stopped_evidence(shard, each, ends[shard]) for shard, each in sorted(stopped.items()) if shard in ends]
     return Evidence(
         shipped=bool(archive) and any(each.archive == archive for each in notes),
         refuted=bool(archive) and any(each.foreign == archive for each in notes),
@@ -72,21 +79,35 @@ def gather_evidence(
 
 
 def _log_evidence(replica: ShardReplica, archived: LogIndex) -> LogEvidence:
-    """Sample the last committed entries, and the last entries that the archive may also have, whether committed or not."""
     raft = replica.raft
     # After a restart, only the checkpoints show which entries were committed.
     saved = max(replica.cache.written_through, replica.cache.newest_saved)
     committed = min(raft.last_index, max(raft.commit_index, replica.applied, saved))
-    ends = sorted({committed, min(committed, archived), min(raft.last_index, archived)})
-    entries = dict(entry for end in ends for entry in _back_to_command(raft, end))
+    entries = _samples(raft.entries, raft.snapshot.index, committed, raft.last_index, archived)
     return LogEvidence(replica.id, raft.configuration.lineage.line, committed, entries)
 
 
-def _back_to_command(raft: Raft, last: LogIndex) -> Iterator[tuple[LogIndex, Fingerprint]]:
+def _stopped_evidence(shard: ShardId, salvage: Salvage, archived: LogIndex) -> LogEvidence:
+    log = salvage.log
+    last = min(salvage.last_index, log.last_index)
+    committed = min(last, max(salvage.applied, salvage.saved))
+    entries = _samples(log.runs, log.snapshot.index, committed, last, archived)
+    return LogEvidence(shard, salvage.configuration.lineage.line, committed, entries)
+
+
+def _samples(
+    read: ReadRuns, truncated: LogIndex, committed: LogIndex, last: LogIndex, archived: LogIndex
+) -> dict[LogIndex, Fingerprint]:
+    """Sample the last committed entries, and the last entries that the archive may also have, whether committed or not."""
+    ends = sorted({committed, min(committed, archived), min(last, archived)})
+    return dict(entry for end in ends for entry in _back_to_command(read, truncated, end))
+
+
+def _back_to_command(read: ReadRuns, truncated: LogIndex, last: LogIndex) -> Iterator[tuple[LogIndex, Fingerprint]]:
     """Yield the readable entries from `last` back to one with a timestamp. Entries without one can match across histories."""
-    for index in map(LogIndex, range(last, max(raft.snapshot.index, last - ENTRIES_MAX), -1)):
+    for index in map(LogIndex, range(last, max(truncated, last - ENTRIES_MAX), -1)):
         with suppress(StorageDamaged):
-            run = raft.entries(index, index, 1)[0]
+            run = read(index, index, 1)[0]
             fingerprint = fingerprint_of(run.term, run.payloads[0])
             yield index, fingerprint
             if fingerprint.at_ms:

@@ -143,6 +143,10 @@ class QuorumRecovery:
         """See `Survivors.verify`."""
         return self._survivors.verify(shard, after, now_ms)
 
+    def salvages(self) -> dict[ShardId, Salvage]:
+        """See `Survivors.salvages`."""
+        return self._survivors.salvages()
+
     def _heard(self, nodes: frozenset[NodeId]) -> frozenset[NodeId]:
         return frozenset(node for node in nodes if node in self._connected and node not in self._liveness.silent)
 

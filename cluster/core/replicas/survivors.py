@@ -78,6 +78,14 @@ class Survivors:
         refused = self._readable_refusals()
         return tuple([each for shard in sorted(self._held.aside) for each in self._copies(shard, refused)[1:]])
 
+    def salvages(self) -> dict[ShardId, Salvage]:
+        """Return the copies in `surveyed` that are stopped and can be revived."""
+        best = {
+            shard: self._aside.salvage(shard) if self.prefers_aside(shard) else self._lost_logs.salvage(shard)
+            for shard in self._held.records
+        }
+        return {shard: each for shard, each in best.items() if isinstance(each, Salvage)}
+
     def _readable_refusals(self) -> list[RefusedHeal]:
         with suppress(StorageDamaged):  # a corrupt note must not exclude the last copy from a recovery
             return self._refused_heals()

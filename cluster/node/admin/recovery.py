@@ -62,7 +62,8 @@ def _evidence_row(context: AdminContext, question: Row) -> Row:
     archive = core.archiver.identity.locate(stored) if stored and core.archiver is not None else b""
     directories = {each.node: each.directory for each in core.metadata.current.nodes if each.directory}
     ends = {ShardId(row["shard_id"]): LogIndex(row["index"]) for row in question["ends"]}
-    evidence = gather_evidence(core.replicas, directories | {core.node: core.liveness.store_id}, archive, ends)
+    directories[core.node] = core.liveness.store_id
+    evidence = gather_evidence(core.replicas, core.recovery.salvages(), directories, archive, ends)
     return {
         "shipped": evidence.shipped,
         "refuted": evidence.refuted,
