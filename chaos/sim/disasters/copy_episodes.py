@@ -129,6 +129,29 @@ async def source_lost_beside_diverged(stage: Stage) -> None:
     await _lose_source_beside(stage, diverged=True)
 
 
+async def source_lost_beside_learner(stage: Stage) -> None:
+    """N4 has all commands, but not yet the configuration that adds it. A recovery removes it, and then loses its source."""
+    world, node = stage.world, stage.world.nodes[N4]
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    stage.expect_no_loss()
+    leader = world.nodes[N2].core
+    last = leader.replicas[FIRST].raft.last_index
+    stage.ignore_entries(N4, FIRST, after=last)
+    leader.changes.has_files = lambda *_: False  # keeps N4 a learner
+    move = world.loop.begin(stage.move(FIRST, N3, N4))
+    await until(lambda: (joined := node.core.replicas.get(FIRST)) is not None and joined.raft.last_index >= last)
+    move.cancel()
+    await stage.housekeep()  # N1 has received the configuration
+    stage.destroy(N2, N3)
+    stage.ignore_invitations(N4, FIRST)
+    await stage.try_recovery(N2, N3)
+    await until(lambda: FIRST not in node.core.replicas)
+    await stage.housekeep()
+    stage.destroy(N1)
+    stage.restart(N4)
+
+
 async def _lose_only_voter(stage: Stage) -> None:
     """Make N3 the only voter of the first shard, and destroy it."""
     await stage.elect(FIRST, N3)

@@ -8,6 +8,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
 from chaos.sim.disasters.plan import BACKLOG_COMMANDS
@@ -18,14 +20,15 @@ from chaos.sim.network import SILENCE_MS
 from cluster.archive.names import parse_log_name
 from cluster.core.node_core import NodeCore
 from cluster.errors import ApplyHalted, ClusterError, NodeAlive
-from cluster.ids import NodeId, ShardId
+from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.overview.calls import Place
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import RecoveryPlan
 from cluster.raft.configuration import voters_of
+from cluster.raft.messages import AppendEntries
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.messages.halts import AbortQuery
-from cluster.shard.messages.ready import HistoryChunk, InviteItem
+from cluster.shard.messages.ready import HistoryChunk, InviteItem, RaftItem
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import ShardMap
@@ -158,6 +161,22 @@ class Stage:
                 row.handle(node, item, now_ms)
 
         inbox.rows = {**inbox.rows, InviteItem: row._replace(handle=handle)}
+
+    def ignore_entries(self, name: NodeId, shard: ShardId, *, after: LogIndex) -> None:
+        """Make a node drop a shard's entries after an index until it restarts."""
+        inbox = self.world.nodes[name].core._inbox
+        row = inbox.rows[RaftItem]
+
+        def handle(node: NodeId, item: RaftItem, now_ms: float) -> None:
+            if item.shard == shard and isinstance(message := item.message, AppendEntries) and message.runs:
+                runs = [each for each in message.runs if each.first_index <= after]
+                if not runs:
+                    return
+                runs = [replace(each, payloads=each.payloads[: after + 1 - each.first_index]) for each in runs]
+                item = replace(item, message=replace(message, runs=runs))
+            row.handle(node, item, now_ms)
+
+        inbox.rows = {**inbox.rows, RaftItem: row._replace(handle=handle)}
 
     def _ignore(self, name: NodeId, kind: type) -> None:
         inbox = self.world.nodes[name].core._inbox
