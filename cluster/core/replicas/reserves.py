@@ -32,6 +32,7 @@ from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.placement.recovery_sources import skips_terms
+from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage
 from cluster.shardmap.map import Shard
 
@@ -66,7 +67,7 @@ class Reserves:
             return False
         halted = LogIndex(0)
         if replica is not None:
-            if not replica.raft.configuration.voters:
+            if _is_empty(replica):
                 return False
             if fault := replica.health.damaged or replica.health.diverged:
                 replica.stored.note_damage(fault, self._turn.batch)  # otherwise a salvage could hide the fault
@@ -87,7 +88,7 @@ class Reserves:
         record, replica = self._held.records[shard], self._replicas[shard]
         raft, copied = replica.raft, self._aside.salvage(shard)
         is_faulty = replica.health.damaged or replica.health.diverged
-        if not raft.configuration.voters or (is_faulty and copied is not None):  # a faulty copy displaces no earlier one
+        if _is_empty(replica) or (is_faulty and copied is not None):  # a faulty copy displaces no earlier one
             return
         if self._all_in(end, record.shard.end, self._is_local) or self.is_aside_needed(shard, record.shard.end):
             return
@@ -162,3 +163,8 @@ class Reserves:
         A set that includes a fenced node may predate the recovery, and does not count.
         """
         return len(shard.replicas) > 1 and self._barred.isdisjoint(place.node for place in shard.replicas)
+
+
+def _is_empty(replica: ShardReplica) -> bool:
+    """Whether a replica has received nothing. A learner can have entries before its first configuration."""
+    return not (replica.raft.configuration.voters or replica.raft.last_index)
