@@ -309,6 +309,25 @@ def halted_survivor_erased(patch: Patch) -> None:
     before = patch.set(Reserves, "keep", keep)
 
 
+@mutant("a recovery erases a learner without a configuration at once", _in("source-lost-beside-learner"), checker="losses")
+def unconfigured_learner_erased(patch: Patch) -> None:
+    def keep(reserves: Reserves, shard: ShardId, term: Term) -> Any:
+        replica = reserves._replicas.get(shard)
+        return (replica is None or bool(replica.raft.configuration.voters)) and before(reserves, shard, term)
+
+    before = patch.set(Reserves, "keep", keep)
+
+
+@mutant("a later round replaces the confirmed source with a base", _in("base-after-confirmation"), checker="losses")
+def unconfirmed_base_loaded(patch: Patch) -> None:
+    patch.set(ShardRecovery, "deletes_history_of", lambda order, other: False)
+
+
+@mutant("a stopped replica is not compared with the archive", _in("foreign-archive-lost-log"), checker="losses")
+def evidence_of_stopped_replica_ignored(patch: Patch) -> None:
+    patch.set(Survivors, "salvages", lambda survivors: {})
+
+
 @mutant("a recovery erases a survivor with a lost log at once", _in("source-lost-beside-lost-log"), checker="losses")
 def survivor_with_lost_log_erased(patch: Patch) -> None:
     keep = Reserves.keep
