@@ -231,6 +231,38 @@ async def cession_behind_halt(stage: Stage) -> None:
     stage.resume_uploads(N1)
 
 
+async def child_beside_halted_parent(stage: Stage) -> None:
+    """A second recovery removes a child from N1, whose halted parent has yet to cede that range. Then the source is lost."""
+    await stage.elect(FIRST, N3)
+    await stage.complete_archive()
+    stage.stall_uploads(N1, N3)
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(FIRST, [N1])
+    stage.partition(N1)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.elect(child, N2)
+    await base_of(stage, child)
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    stage.stall_uploads(N4, N5)
+    for name in (N4, N5):
+        await stage.world.machines.add()
+        await stage.add_voter(child, name)
+    await stage.elect(child, N4)
+    await stage.demote_followers(child)
+    await stage.write(stage.keys_in(child))
+    stage.expect_no_loss(stage.keys_in(child))
+    await stage.housekeep()  # both learners have received these entries
+    stage.destroy(N4)
+    await stage.try_recovery(N2, N3, N4)
+    await stage.housekeep()  # N1 has learned of its removal
+    stage.destroy(N5)
+    stage.remove_cause(number)
+    stage.restart(N1)
+    stage.resume_uploads(N1)
+
+
 async def cession_of_last_copy(stage: Stage) -> None:
     """Like `cession_behind_halt`, without an archive. The child is healthy at the first recovery."""
     number = await _lose_child_before_cession(stage)
