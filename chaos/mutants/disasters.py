@@ -318,6 +318,14 @@ def unconfigured_learner_erased(patch: Patch) -> None:
     before = patch.set(Reserves, "keep", keep)
 
 
+@mutant("a recovery erases a child beside its parent at once", _in("child-beside-halted-parent"), checker="losses")
+def child_beside_parent_erased(patch: Patch) -> None:
+    def keep(reserves: Reserves, shard: ShardId, term: Term) -> Any:
+        return not reserves._held.split_will_create(reserves._held.records[shard].shard) and before(reserves, shard, term)
+
+    before = patch.set(Reserves, "keep", keep)
+
+
 @mutant("a later round replaces the confirmed source with a base", _in("base-after-confirmation"), checker="losses")
 def unconfirmed_base_loaded(patch: Patch) -> None:
     patch.set(ShardRecovery, "deletes_history_of", lambda order, other: False)

@@ -63,8 +63,6 @@ class Reserves:
         reserve = replace(record, replica=NO_REPLICA, lost=record.replica or record.lost, why=_WHY, reserve=True)
         if not skips_terms(own, term) or self._is_replicated(reserve):
             return False
-        if self._held.split_will_create(record.shard):  # the local parent would overwrite the reserve with its copies
-            return False
         halted = LogIndex(0)
         if replica is not None:
             if _is_empty(replica):

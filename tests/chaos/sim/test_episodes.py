@@ -44,6 +44,7 @@ RARER = (
     "parked_document_blocks_bases",
     "survivor_with_lost_log_erased",
     "halted_survivor_erased",
+    "child_beside_parent_erased",
     "unconfigured_learner_erased",
     "unconfirmed_base_loaded",
     "evidence_of_stopped_replica_ignored",
