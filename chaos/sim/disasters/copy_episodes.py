@@ -5,6 +5,7 @@ In most of them, N1 misses a split, a recovery leaves the child with a single re
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
@@ -12,6 +13,7 @@ from chaos.sim.disasters.split_episodes import base_of
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
+from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import Origin
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.storage import keys
@@ -127,6 +129,29 @@ async def source_lost_beside_diverged(stage: Stage) -> None:
     await _lose_source_beside(stage, diverged=True)
 
 
+async def source_lost_beside_learner(stage: Stage) -> None:
+    """N4 has all commands, but not yet the configuration that adds it. A recovery removes it, and then loses its source."""
+    world, node = stage.world, stage.world.nodes[N4]
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    stage.expect_no_loss()
+    leader = world.nodes[N2].core
+    last = leader.replicas[FIRST].raft.last_index
+    stage.ignore_entries(N4, FIRST, after=last)
+    leader.changes.has_files = lambda *_: False  # keeps N4 a learner
+    move = world.loop.begin(stage.move(FIRST, N3, N4))
+    await until(lambda: (joined := node.core.replicas.get(FIRST)) is not None and joined.raft.last_index >= last)
+    move.cancel()
+    await stage.housekeep()  # N1 has received the configuration
+    stage.destroy(N2, N3)
+    stage.ignore_invitations(N4, FIRST)
+    await stage.try_recovery(N2, N3)
+    await until(lambda: FIRST not in node.core.replicas)
+    await stage.housekeep()
+    stage.destroy(N1)
+    stage.restart(N4)
+
+
 async def _lose_only_voter(stage: Stage) -> None:
     """Make N3 the only voter of the first shard, and destroy it."""
     await stage.elect(FIRST, N3)
@@ -206,6 +231,38 @@ async def cession_behind_halt(stage: Stage) -> None:
     stage.resume_uploads(N1)
 
 
+async def child_beside_halted_parent(stage: Stage) -> None:
+    """A second recovery removes a child from N1, whose halted parent has yet to cede that range. Then the source is lost."""
+    await stage.elect(FIRST, N3)
+    await stage.complete_archive()
+    stage.stall_uploads(N1, N3)
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(FIRST, [N1])
+    stage.partition(N1)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.elect(child, N2)
+    await base_of(stage, child)
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    stage.stall_uploads(N4, N5)
+    for name in (N4, N5):
+        await stage.world.machines.add()
+        await stage.add_voter(child, name)
+    await stage.elect(child, N4)
+    await stage.demote_followers(child)
+    await stage.write(stage.keys_in(child))
+    stage.expect_no_loss(stage.keys_in(child))
+    await stage.housekeep()  # both learners have received these entries
+    stage.destroy(N4)
+    await stage.try_recovery(N2, N3, N4)
+    await stage.housekeep()  # N1 has learned of its removal
+    stage.destroy(N5)
+    stage.remove_cause(number)
+    stage.restart(N1)
+    stage.resume_uploads(N1)
+
+
 async def cession_of_last_copy(stage: Stage) -> None:
     """Like `cession_behind_halt`, without an archive. The child is healthy at the first recovery."""
     number = await _lose_child_before_cession(stage)
@@ -266,6 +323,26 @@ async def base_over_corrupt_reserve(stage: Stage) -> None:
     command.cancel()
     if not node.core.replicas[FIRST].raft.configuration.voters and FIRST not in node.core.recovery.reserved:
         raise Violation("losses", f"{N1} has erased its copy of shard {FIRST} before the base is durable")
+
+
+async def base_after_confirmation(stage: Stage) -> None:
+    """The confirmed plan continues from N1, which then finds a corrupt document. The archive has the same entries."""
+    world = stage.world
+    await stage.write()
+    await stage.complete_archive()
+    await stage.housekeep()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.dry_run(N2, N3, only=frozenset())  # waits until N1 has noticed the loss
+    archive = world.stores.archive_of(world.machines.cluster)
+    work = Recovery(world.machines.places, frozenset([N2, N3]), open_archive=lambda _: archive)
+    plan = await work.plan()
+    _find_fault(stage, diverged=False)
+    with suppress(RecoveryInterrupted):
+        await work.carry_out(plan, "an episode", lambda _: None)
+        if any(each.shard == FIRST and each.origin is Origin.SURVIVOR for each in plan.shards):
+            raise Violation("losses", f"a base has replaced the only command history of shard {FIRST} without a warning")
+    await stage.try_recovery(N2, N3)
 
 
 async def corrupt_reserve_after_fork(stage: Stage) -> None:
