@@ -15,6 +15,7 @@ from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import Origin
+from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -470,6 +471,54 @@ async def split_over_corrupt_reserve(stage: Stage) -> None:
     stage.restart(N1)
 
 
+async def split_over_lost_child(stage: Stage) -> None:
+    """N1's halted parent resumes and applies a split, after the child was recovered there and has lost its log."""
+    child, number = await _recover_child_before_split(stage)
+    stage.expect_no_loss(stage.keys_in(child))
+    await stage.housekeep()
+    await _lose_halted_log(stage, number, child)
+    await stage.housekeep()  # the parent has applied the split
+
+
+async def split_over_corrupt_child(stage: Stage) -> None:
+    """Like `split_over_lost_child`, but the child also has a corrupt document, so no recovery can continue from it."""
+    child, number = await _recover_child_before_split(stage)
+    stage.world.nodes[N1].ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
+    await stage.housekeep()
+    await _lose_halted_log(stage, number, child)
+    await stage.housekeep()  # the parent has applied the split
+    await _expect_forfeit(stage, child, (N2, N3), "the newest commands")
+
+
+async def _recover_child_before_split(stage: Stage) -> tuple[ShardId, int]:
+    """Recover a child on N1, whose parent has halted before the split entry, and write commands that only N1 has.
+
+    Return the child and the halting command's number.
+    """
+    node = stage.world.nodes[N1]
+
+    def lose_log(core: NodeCore, now_ms: float) -> None:
+        parent = core.replicas[FIRST]
+        parent.health = parent.health.after(HealthEvent.LOG_LOST, "asked for by the simulation")
+        core.replica_changed(parent, now_ms)
+
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(FIRST, [N1])
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    stage.ignore_invitations(N1, FIRST)
+    node.ask(lose_log)  # N1 joins the child only while the parent is stopped
+    await stage.write(stage.keys_in(child))
+    await until(lambda: (joined := node.core.replicas.get(child)) is not None and joined.applied > 0)
+    await stage.housekeep()  # N1 has received the history
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.leader(child)
+    await stage.write(stage.keys_in(child))
+    return child, number
+
+
 async def _lose_child_before_cession(stage: Stage) -> int:
     """Recover a parent that has halted on N1 before a split, then destroy its child. Return the halting command's number."""
     await stage.elect(FIRST, N3)
@@ -548,11 +597,11 @@ async def _expect_forfeit(stage: Stage, shard: ShardId, lost: tuple[NodeId, ...]
         raise Violation("losses", f"the plan does not say that {N1} erases {what} of shard {shard}")
 
 
-async def _lose_halted_log(stage: Stage, number: int) -> None:
-    """Restart N1 with an unreadable Raft vote, and without the cause of its halt at the command with this number."""
+async def _lose_halted_log(stage: Stage, number: int, shard: ShardId = FIRST) -> None:
+    """Restart N1 with an unreadable Raft vote in a shard, and without the cause of its halt at the command with this number."""
     world, node = stage.world, stage.world.nodes[N1]
     node.kill(1.0)
-    node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), [keys.shard_meta(FIRST, keys.SHARD_HARD_STATE)])
+    node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), [keys.shard_meta(shard, keys.SHARD_HARD_STATE)])
     stage.remove_cause(number)
     node.restart()
     await until(lambda: node.up)
