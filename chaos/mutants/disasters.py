@@ -18,7 +18,7 @@ from cluster.core.node_core import NodeCore
 from cluster.core.replicas import aborts, halts, held, quorum_recovery
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.failures import ReplicaFailures
-from cluster.core.replicas.lifecycle import ReplicaLifecycle
+from cluster.core.replicas.lifecycle import ReplicaLifecycle, Vacancy
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.second_copies import SecondCopies
@@ -432,7 +432,15 @@ def unreadable_log_ranked(patch: Patch) -> None:
 
 @mutant("a reserve of the child blocks a repeated split", _in("split-over-corrupt-reserve"), checker="repairs")
 def reserve_blocks_split(patch: Patch) -> None:
-    patch.set(ReplicaLifecycle, "vacate", lambda lifecycle, shard: None)
+    def vacate(lifecycle: ReplicaLifecycle, shard: ShardId) -> Vacancy:
+        return Vacancy.PENDING if shard in lifecycle._held.reserves else Vacancy.FREE
+
+    patch.set(ReplicaLifecycle, "vacate", vacate)
+
+
+@mutant("a split writes over a child that has lost its log", _in("split-over-lost-child"), checker="losses")
+def lost_child_overwritten(patch: Patch) -> None:
+    patch.set(ReplicaLifecycle, "_vacate_lost", lambda lifecycle, shard: Vacancy.FREE)
 
 
 @mutant("corruption hides the timeline of a copy", _in("reserve-of-unknown-line"), checker="losses")

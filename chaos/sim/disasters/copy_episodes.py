@@ -16,6 +16,7 @@ from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import Origin
 from cluster.shard.health import HealthEvent
+from cluster.shard.persistence.split_data import GENERATION
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -476,8 +477,7 @@ async def split_over_lost_child(stage: Stage) -> None:
     child, number = await _recover_child_before_split(stage)
     stage.expect_no_loss(stage.keys_in(child))
     await stage.housekeep()
-    await _lose_halted_log(stage, number, child)
-    await stage.housekeep()  # the parent has applied the split
+    await _split_beside_lost_log(stage, child, number)
 
 
 async def split_over_corrupt_child(stage: Stage) -> None:
@@ -485,9 +485,19 @@ async def split_over_corrupt_child(stage: Stage) -> None:
     child, number = await _recover_child_before_split(stage)
     stage.world.nodes[N1].ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
     await stage.housekeep()
-    await _lose_halted_log(stage, number, child)
-    await stage.housekeep()  # the parent has applied the split
+    await _split_beside_lost_log(stage, child, number)
     await _expect_forfeit(stage, child, (N2, N3), "the newest commands")
+
+
+async def _split_beside_lost_log(stage: Stage, child: ShardId, number: int) -> None:
+    """Restart N1 so that the child loses its log and the parent resumes. Fail unless the child's copy outlasts the split."""
+    node = stage.world.nodes[N1]
+    await _lose_halted_log(stage, number, child)
+    held, parent = node.core._held, node.core.replicas[FIRST]
+    await until(lambda: parent.cache.interval[1] < HASH_SPACE)
+    if child not in held.lost and child not in held.aside:
+        raise Violation("losses", f"a split on {N1} has overwritten the only copy of shard {child}")
+    await stage.housekeep()
 
 
 async def _recover_child_before_split(stage: Stage) -> tuple[ShardId, int]:
@@ -511,6 +521,11 @@ async def _recover_child_before_split(stage: Stage) -> tuple[ShardId, int]:
     node.ask(lose_log)  # N1 joins the child only while the parent is stopped
     await stage.write(stage.keys_in(child))
     await until(lambda: (joined := node.core.replicas.get(child)) is not None and joined.applied > 0)
+    stage.resume_rebuilds(N1)
+    # A second snapshot takes the child out of the generation that a split writes to, which an assertion protects.
+    node.ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
+    await stage.write(stage.keys_in(child))
+    await until(lambda: node.core.replicas[child].cache.generation > GENERATION)
     await stage.housekeep()  # N1 has received the history
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3)

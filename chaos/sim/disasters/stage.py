@@ -187,6 +187,10 @@ class Stage:
         for name in names:
             setattr(self.world.nodes[name].core._transfers._receiving, "look_after", lambda *_: None)  # noqa: B010
 
+    def resume_rebuilds(self, name: NodeId) -> None:
+        """Undo `postpone_rebuilds` on a node."""
+        delattr(self.world.nodes[name].core._transfers._receiving, "look_after")
+
     def postpone_release(self, name: NodeId) -> None:
         """Make a node keep the reserves that it no longer needs until it restarts."""
         setattr(self.world.nodes[name].core.recovery._reserves, "release", lambda: None)  # noqa: B010

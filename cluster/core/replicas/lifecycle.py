@@ -21,6 +21,7 @@ the leadership of a leader whose successor removed that replica (trap 53).
 from __future__ import annotations
 
 import math
+from enum import Enum, auto
 
 import msgspec
 
@@ -41,6 +42,7 @@ from cluster.shard.messages.ready import AbsentItem, InquiryItem, InviteItem, Ra
 from cluster.shard.persistence.split_data import forget_staged
 from cluster.shard.removal import removal_of
 from cluster.shard.replica import ShardReplica
+from cluster.shard.salvage import Salvage
 from cluster.shardmap.map import Shard, ShardMap
 
 STRAYS_MAX = 64
@@ -51,6 +53,16 @@ The oldest is dropped, and its sender retries.
 
 NO_MEMBERS = Configuration(())
 """The configuration of an invited replica. It learns the members from the log or a snapshot."""
+
+
+class Vacancy(Enum):
+    """Whether a split may write to the keys of its child."""
+
+    FREE = auto()
+    PENDING = auto()
+    """A stopped copy of the child has to be moved first."""
+    TAKEN = auto()
+    """A lost replica of the child stays in place, because a recovery can continue from it."""
 
 
 class ReplicaLifecycle:
@@ -169,12 +181,26 @@ class ReplicaLifecycle:
             self._aside.set_aside(shard)
         return True
 
-    def vacate(self, shard: ShardId) -> None:
-        """Start to set aside a reserve whose place a split needs. Of two reserves, the better one is kept."""
+    def vacate(self, shard: ShardId) -> Vacancy:
+        """Start to set aside a stopped copy whose place a split needs. Of two reserves, the better one is kept."""
+        if self._aside.is_returning(shard):
+            return Vacancy.PENDING
+        if shard not in self._held.reserves:
+            return self._vacate_lost(shard)
         if self._survivors.prefers_aside(shard):
             self._held.erase_reserve(shard)
         elif not self._reserves.is_aside_needed(shard, self._held.records[shard].shard.end):
             self._aside.set_aside(shard)
+        return Vacancy.PENDING
+
+    def _vacate_lost(self, shard: ShardId) -> Vacancy:
+        salvage = self._lost_logs.salvage(shard)
+        if salvage is None or (isinstance(salvage, Salvage) and not salvage.last_index):
+            return Vacancy.FREE
+        if isinstance(salvage, Salvage) and salvage.configuration.voters:
+            return Vacancy.TAKEN
+        self._reserves.keep_lost(shard)
+        return Vacancy.PENDING
 
     def create(self, item: InviteItem, now_ms: float) -> None:
         """Create an empty replica without the checks of `on_invite`.

@@ -77,6 +77,14 @@ class Reserves:
         self._liveness.accept(shard)
         return True
 
+    def keep_lost(self, shard: ShardId) -> None:
+        """Turn a lost replica whose place a split needs into a reserve, unless other voters still count on its promises."""
+        record, known = self._held.lost[shard], self._router.map.get(shard)
+        if known is None or not self._has_second_voter(known) or all(each.replica != record.lost for each in known.replicas):
+            self._held.save(replace(record, reserve=True))
+            self._liveness.floor_term(shard, record.term)
+            self._liveness.accept(shard)
+
     def preserve(self, shard: ShardId, end: int, term: Term) -> None:
         """Start copying a replica aside before a recovery in `term` deletes its hashes from `end` onward.
 

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from cluster.core.context import CoreContext
 from cluster.core.divergence.detector import DivergenceDetector
 from cluster.core.replicas.held import HeldReplicas
+from cluster.core.replicas.lifecycle import Vacancy
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild, SplitLeftovers, SplitStaging, forget_staged
@@ -46,7 +47,7 @@ class SplitExecutor:
 
     locate: starts a search for a shard's leader.
     report: reports a finished split to the system shard. Called on the node that leads the child.
-    vacate: starts to move a reserve out of its shard's keys.
+    vacate: starts to move a reserve or an unusable lost replica out of its shard's keys.
     """
 
     def __init__(
@@ -56,7 +57,7 @@ class SplitExecutor:
         locate: Callable[[ShardId], NodeId | None],
         report: Callable[[Split, ShardReplica, float], None],
         divergences: DivergenceDetector,
-        vacate: Callable[[ShardId], None],
+        vacate: Callable[[ShardId], Vacancy],
     ) -> None:
         self._node = context.node
         self._replicas = context.replicas
@@ -208,17 +209,17 @@ class SplitExecutor:
         with self._work_for(replica):
             if record is not None and record.replica:
                 self._yield_to_loaded(replica, staging, now_ms)
-            elif not self._makes_room(replica, staging.split):
+            elif (vacancy := self._vacate(staging.split.child)) is Vacancy.TAKEN:
+                self._supersede(replica, staging, now_ms)
+            elif vacancy is Vacancy.FREE and not self._awaits_erasure(replica, staging.split):
                 self._copy_slice(replica, staging, now_ms)
 
-    def _makes_room(self, replica: ShardReplica, split: Split) -> bool:
-        """Clear the child's keys of an earlier replica before a split is repeated. Returns whether copying must wait."""
+    def _awaits_erasure(self, replica: ShardReplica, split: Split) -> bool:
+        """Return whether copying must wait for the erasure of an earlier replica of the child. It then starts over."""
         held = self._held
-        if split.child in held.reserves:
-            self._vacate(split.child)
-        elif split.child not in held.erased_at:
+        if split.child not in held.erased_at:
             return False
-        elif held.is_erased(split.child):
+        if held.is_erased(split.child):
             del held.erased_at[split.child]
             replica.split_staging = replica.stored.prepare(split)  # the previous one has read the old keys
         return True
@@ -231,11 +232,14 @@ class SplitExecutor:
         if child is None:
             return  # it is being reopened
         if child.raft.configuration.voters:
-            staging.superseded = True
-            if replica.retry_apply():
-                self._replica_changed(replica, now_ms)
+            self._supersede(replica, staging, now_ms)
         elif staging.awaited:
             self._held.remove(child.id, child.raft.term)
+
+    def _supersede(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
+        staging.superseded = True
+        if replica.retry_apply():
+            self._replica_changed(replica, now_ms)
 
     def _copy_slice(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
         try:

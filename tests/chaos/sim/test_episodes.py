@@ -34,6 +34,7 @@ RARER = (
     "parent_narrowed_by_reserve",
     "unreadable_log_ranked",
     "reserve_blocks_split",
+    "lost_child_overwritten",
     "records_of_source_unread",
     "gap_of_earlier_archive_ignored",
     "files_of_late_log_trusted",
