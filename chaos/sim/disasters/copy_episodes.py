@@ -14,7 +14,7 @@ from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
-from cluster.placement.recovery_plan import Origin
+from cluster.placement.recovery_plan import Origin, RecoveryPlan
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -327,6 +327,24 @@ async def base_over_corrupt_reserve(stage: Stage) -> None:
 
 async def base_after_confirmation(stage: Stage) -> None:
     """The confirmed plan continues from N1, which then finds a corrupt document. The archive has the same entries."""
+    await _corrupt_confirmed_source(stage)
+    await stage.try_recovery(N2, N3)
+
+
+async def base_after_interruption(stage: Stage) -> None:
+    """Like `base_after_confirmation`, and a script repeats the command that has stopped."""
+    confirmed = await _corrupt_confirmed_source(stage)
+    plan = await stage.dry_run(N2, N3, only=frozenset(), archive=True)
+    kept = {each.shard for each in confirmed.shards if each.origin is Origin.SURVIVOR}
+    for each in plan.shards:
+        is_replaced = each.origin is Origin.ARCHIVE and each.archived is not None and each.archived.point > 0
+        if is_replaced and each.shard in kept and each.shard not in plan.lowered:
+            raise Violation("losses", f"a rerun deletes the only command history of shard {each.shard} without --accept-less")
+    await stage.try_recovery(N2, N3)
+
+
+async def _corrupt_confirmed_source(stage: Stage) -> RecoveryPlan:
+    """Run a recovery whose source finds a corrupt document after the plan is confirmed. Return that plan."""
     world = stage.world
     await stage.write()
     await stage.complete_archive()
@@ -342,7 +360,7 @@ async def base_after_confirmation(stage: Stage) -> None:
         await work.carry_out(plan, "an episode", lambda _: None)
         if any(each.shard == FIRST and each.origin is Origin.SURVIVOR for each in plan.shards):
             raise Violation("losses", f"a base has replaced the only command history of shard {FIRST} without a warning")
-    await stage.try_recovery(N2, N3)
+    return plan
 
 
 async def corrupt_reserve_after_fork(stage: Stage) -> None:
