@@ -79,7 +79,9 @@ class ShardRecovery:
     ancestor, from which the recovered shard was split off.
     splits: the splits that the source has yet to apply.
     has_replica: whether any survivor has documents in this range.
-    halted_at, saved, history_gap: see `SurvivingReplica`.
+    halted_at, saved: see `SurvivingReplica`.
+    history_gap: see `SurvivingReplica`. If a base replaces a survivor, it is an empty gap at the base's last entry, where the
+    history begins. The nodes store it, so that a later run knows how much history the operator has agreed to delete.
     """
 
     shard: ShardId
@@ -167,6 +169,8 @@ class ShardRecovery:
 
     def falls_short_of(self, agreed: Continuation) -> bool:
         """Return whether this keeps less than an earlier run's plan for the shard, or deletes a copy not named in that plan."""
+        if _history_start(self.history_gap) > _history_start(agreed.history_gap):
+            return True
         told = agreed.extent
         if self.reach[:2] != (told.line, agreed.log_start):
             return self.reach[:2] < (told.line, agreed.log_start)
@@ -203,7 +207,7 @@ class RecoveryPlan:
     next_shard, version: the lower bounds for new shard IDs and metadata versions. Smaller values are skipped, because the lost
     nodes may have used them. Both are 0 if a survivor runs a release before 0.4.
     lowered: the shards for which this plan is worse than the plan of an earlier, interrupted attempt. For each, this plan
-    either keeps fewer log entries, or deletes a copy that the earlier plan did not warn about.
+    keeps fewer log entries or less command history, or deletes a copy that the earlier plan did not warn about.
     """
 
     lost: tuple[NodeId, ...]
@@ -309,3 +313,9 @@ class RecoveryPlan:
             for parent in [decided.shards[bisect_right(starts, each.start) - 1]]
             if parent.start < each.start < parent.end
         ]
+
+
+def _history_start(gap: HistoryGap) -> LogIndex:
+    """Return the index up to which a base deletes the survivors' command history, or 0 (`ShardRecovery.history_gap`)."""
+    after, last = gap
+    return after if after == last else NOWHERE

@@ -320,6 +320,7 @@ class Sources:
         nodes = ", ".join(sorted({node for node, replica in copies if not replica.loaded}))
         if not nodes:
             return order
+        order = replace(order, history_gap=(history.point, history.point))
         return order.warned(f"the command history on {nodes} is deleted: `moot doc log` will begin after entry {history.point}")
 
     def _caution(self, shard: ShardId, chosen: ArchivedHistory, others: Sequence[ArchivedHistory]) -> str:
