@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from chaos.sim.days import Story
 from chaos.sim.event_loop import SimulatedLoop
 from chaos.sim.membership import CLUSTER, config_of
 from chaos.sim.network import SILENCE_MS, Network
@@ -135,7 +136,9 @@ class RouterTier(Observer):
         self.servers[node.name].release_departed()
 
     def begin(self) -> None:
-        lasts_ms = self.world.scenario.lasts_ms
+        story, lasts_ms = self.world.scenario.story, self.world.scenario.lasts_ms
+        if story is not None and story.story is Story.DEPLOY:
+            return  # its latency bound assumes that one member is the only failure
         for name in self.names * FAULTS_PER_ROUTER:
             at_ms = self._source.uniform(0.0, lasts_ms)
             self.world.after(at_ms, "call", self._strike, name, min(self._source.choice(FAULT_MS), lasts_ms - at_ms))

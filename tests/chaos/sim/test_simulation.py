@@ -188,6 +188,7 @@ FOUND_BUGS = {
     29001071: "commands that a full entry had left over counted twice towards their sender's share",
     29002278: "a node took an invitation to a part of a shard that it had just split off, and not opened yet",
     29003148: "timers of live queries that had ended kept a node busy for ever",
+    7896032: "the only router was killed in a scenario that bounds the write latency with one dead member",
 }
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
