@@ -277,6 +277,8 @@ class Sources:
         unapplied = [heal for each in own for heal in each.heals if survivor.applied < heal.index <= found.extent.index]
         overruled = [] if survivor.loaded else list(self._overruled(found.source, found.start, survivor.end))
         doubts = {*survivor.outvoted, *unapplied, *[each.command for shard, each in overruled if shard == found.shard]}
+        # The child that now has the document inherits this doubt. Replacing the parent would only delete its history.
+        doubts -= {each.command for _, _, each in self._isolations if 0 < survivor.end <= each.hash}
         inherited = {each.command for shard, each in overruled if shard != found.shard}  # any complete history honors these
         if not doubts and not inherited:
             return found

@@ -46,6 +46,8 @@ def test_the_archive_replaces_a_survivor_that_has_run_the_command(splits):
     read = ask(store, strong.world.client(strong.name), Kind.READ, KEY)
     assert read.failure is None
     assert b"7" not in read.payload
+    in_parent = min("abcd", key=lambda each: key_hash("tally", each))
+    assert strong.world.client(strong.name).insist(Kind.SEND, in_parent, "add", {"amount": 1}).failure is None
 
 
 def test_the_plan_names_the_document_if_only_the_log_of_the_survivor_has_the_isolation():
