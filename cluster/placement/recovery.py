@@ -134,6 +134,7 @@ def _next_block(sources: Sources, survivors: Sequence[Survey], fenced: frozenset
 
     The survivors may have missed the record of an earlier recovery, but each recovery fences at least one more node. Skipping
     one block for each fenced node whose removal is not recorded therefore passes the blocks of all such recoveries.
+    The exception is a recovery that names no lost node, whose block can be chosen again.
 
     The count starts at the survivors' metadata. An ID that only a replica or the archive shows may stem from one of those
     recoveries. Counting from there would choose a block that a later recovery without that evidence could choose again.
