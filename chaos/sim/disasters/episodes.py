@@ -412,6 +412,8 @@ _episode(quiet=True)(survivor_episodes.source_lost_beside_lost_log)
 _episode(archive=PROMPT)(survivor_episodes.halted_before_split)
 _episode()(file_episodes.file_of_lost_log)
 _episode(archive=PROMPT)(file_episodes.file_after_loaded_base)
+_episode(archive=PROMPT, quiet=True)(file_episodes.file_with_stale_map)
+_episode(archive=PROMPT, quiet=True)(file_episodes.file_with_corrupt_index)
 
 
 @_episode(archive=PROMPT)

@@ -1,7 +1,4 @@
-"""Episodes in which a survivor has the last copy of a large file that no running replica references.
-
-`episodes.py` registers them.
-"""
+"""Episodes in which a survivor could erase a large file, or a leader could fail to archive one. `episodes.py` registers them."""
 
 from __future__ import annotations
 
@@ -11,11 +8,15 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim import uploading
-from chaos.sim.disasters.archive_episodes import PICTURE, hang_picture
+from chaos.sim.disasters.archive_episodes import KEY, PICTURE, hang_picture
 from chaos.sim.disasters.strikes import LOOK_S, until
 from chaos.sim.world import SPACES
-from cluster.ids import NodeId, ShardId
+from cluster.archive.names import FILES
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.health import HealthEvent
+from cluster.shardmap.hashing import key_hash
+from cluster.storage import keys
+from cluster.storage.engine import Batch, Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -59,6 +60,76 @@ async def file_after_loaded_base(stage: Stage) -> None:
     command.cancel()
     await _wait_an_hour(stage)
     await stage.try_recovery(N2, N3)
+
+
+async def file_with_stale_map(stage: Stage) -> None:
+    """A new leader of a child shard applies its predecessor's reference to a file before its shard map has the split."""
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N2)
+    await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
+    await stage.complete_archive()
+    node = stage.world.nodes[N1]
+    stage.ignore_metadata(N1)
+    stage.traffic.avoided.add(N1)
+    child = await stage.split(FIRST, key_hash(uploading.SPACE, KEY))
+    await stage.elect(child, N2)
+    await stage.housekeep()
+    stage.restart(N1)
+    stage.ignore_metadata(N1)
+    await stage.housekeep()
+    core = node.core
+    setattr(core, "_apply_waiting", lambda _: list(core._schedule.take_to_apply()))  # noqa: B010 (as behind a long backlog)
+    stage.stall_uploads(N2, prefix=FILES)
+    await hang_picture(stage)
+    stage.traffic.avoided.clear()
+    await stage.elect(child, N1)
+    await stage.ship()
+    delattr(core, "_apply_waiting")
+    core._schedule.to_apply.update(dict.fromkeys(core.replicas))
+    await until(lambda: core.replicas[child].stored.names_file(HASH))
+    await stage.housekeep()
+    _check_file_is_not_forgotten(stage, child)
+    delattr(core.metadata_sync, "take")
+    stage.resume_uploads(N2)
+
+
+async def file_with_corrupt_index(stage: Stage) -> None:
+    """A new leader cannot read its index of file references, and its predecessor has not archived a file."""
+    await stage.elect(FIRST, N2)
+    await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
+    await stage.complete_archive()
+    stage.stall_uploads(N2, prefix=FILES)
+    await hang_picture(stage)
+    node = stage.world.nodes[N1]
+    await until(lambda: node.core.replicas[FIRST].stored.names_file(HASH))
+    await stage.housekeep()
+    prefix = keys.waits_files(FIRST, node.core.replicas[FIRST].cache.generation)
+    ((key, intact),) = node.disk.scan(Family.WAITS, prefix, keys.after_prefix(prefix), limit=1)
+
+    def put(value: bytes) -> None:
+        batch = Batch()
+        batch.put(Family.WAITS, key, value)
+        node.disk.write(batch)
+
+    put(intact[:-1])
+    await stage.elect(FIRST, N1)
+    await stage.housekeep()
+    _check_file_is_not_forgotten(stage, FIRST)
+    put(intact)
+    await until(lambda: _is_archived(stage))
+    stage.resume_uploads(N2)
+
+
+def _is_archived(stage: Stage) -> bool:
+    return any(f"/{FILES}{HASH}/" in path for path in stage.world.stores.bucket.objects)
+
+
+def _check_file_is_not_forgotten(stage: Stage, shard: ShardId) -> None:
+    """Check that N1, if it leads the shard, has either archived the file or reports it to `moot status`."""
+    core = stage.world.nodes[N1].core
+    assert core.archiver is not None, "the episode has an archive"
+    if core.replicas[shard].serves and not (_is_archived(stage) or core.archiver.files.behind):
+        raise Violation("archives", "a leader neither archives a large file nor reports that it is missing")
 
 
 async def _name_file(stage: Stage) -> None:
