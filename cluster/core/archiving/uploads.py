@@ -128,5 +128,5 @@ class Uploads:
         self._now_ms = now_ms
         if now_ms >= self.deadline_ms:
             self.deadline_ms = math.inf
-            self.outgoing += [self._waiting[name].upload for name in self._again]
+            self.outgoing += [self._waiting[name].upload for name in self._again if name in self._waiting]
             self._again.clear()

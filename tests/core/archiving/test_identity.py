@@ -153,6 +153,18 @@ def test_an_object_that_was_on_its_way_is_stored_again() -> None:
     assert arrived == [2.0]
 
 
+def test_an_upload_is_not_retried_after_another_request_for_its_name_succeeds() -> None:
+    uploads, arrived = Uploads(), []
+    for _ in range(2):  # as when the archive is replaced while a file is in flight
+        uploads.drop("file/x")
+        uploads.add(Upload("file/x", bytes), arrived.append)
+        uploads.take()
+    uploads.failed("file/x", "timeout", 1.0)
+    uploads.stored("file/x", 2.0)
+    uploads.tick(60_000.0)
+    assert (arrived, uploads.take()) == ([2.0], [])
+
+
 def test_a_released_log_is_not_cut_before_its_fork() -> None:
     hold = LogHold(Archived(1), Backlog())
     hold.fork = 25
