@@ -368,6 +368,11 @@ def shelved_into_own_archive(patch: Patch) -> None:
     patch.set(Archiver, "_shares_archive", lambda archiver, node: node in archiver._archiving)
 
 
+@mutant("a leader finds a file's shard only in its shard map", _in("file-with-stale-map"), checker="archives")
+def file_routed_by_stale_map(patch: Patch) -> None:
+    patch.set(FileShipper, "_shards_of", lambda shipper, name: [shipper._context.router.shard_of(*name)])
+
+
 @mutant("a file that is named again still counts as archived", _in("file-named-again"), checker="archives")
 def stale_file_note_trusted(patch: Patch) -> None:
     patch.set(FileShipper, "_named", FileShipper._note)

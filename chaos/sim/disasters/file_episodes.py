@@ -1,4 +1,4 @@
-"""Episodes in which a survivor could erase a large file, or a leader could fail to archive one. `episodes.py` registers them."""
+"""Episodes in which a survivor could erase a large file, or a leader fail to archive one. `episodes.py` registers them."""
 
 from __future__ import annotations
 

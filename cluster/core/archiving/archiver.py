@@ -227,6 +227,7 @@ class Archiver:
         self._auditor.begin_round()
         if not is_new:  # otherwise `Archived` may still describe another archive
             self._scrubber.begin_round(now_ms)
+            self.files.retry_scans()
         self._bases.look_for_packs()
 
     def _oldest_ms(self, replica: ShardReplica, hold: LogHold, now_ms: float) -> float:

@@ -16,9 +16,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from typing import Final
 
 from cluster.archive.files import FileName, Piece, encode_piece, parse_file_name
@@ -32,8 +31,9 @@ from cluster.core.snapshot.rate_limit import TokenBucket
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId, Term
 from cluster.shard.messages.files import FileArchived
-from cluster.shard.model.files import Files
+from cluster.shard.model.files import Files, Name
 from cluster.shard.replica import ShardReplica
+from cluster.shardmap.hashing import key_hash
 from cluster.storage.files import PART_BYTES, StoredFile, part_count
 
 PIECE_PARTS: Final = 128
@@ -108,6 +108,8 @@ class FileShipper:
         """The term in which each shard's references were scanned. A shard is removed if any have been skipped since."""
         self._scans: dict[ShardId, bytes] = {}
         """The shards whose references remain to be scanned, each with its cursor."""
+        self._unreadable: set[ShardId] = set()
+        """The shards whose scan stopped at a corrupt reference."""
         self._queue: dict[tuple[str, ShardId], bool] = {}
         """The files that may not be archived, once for each referencing shard, because any of them may change leader. The value
         is True if the file's flag is unreliable, because it predates the reference or came from another node.
@@ -130,7 +132,7 @@ class FileShipper:
     @property
     def behind(self) -> bool:
         """Whether files that the shards led here reference are not archived yet."""
-        return bool(self._queue or self._absent or self._scans or self._shipment is not None)
+        return bool(self._queue or self._absent or self._scans or self._unreadable or self._shipment is not None)
 
     def look_at(self, replica: ShardReplica) -> None:
         """Scan a shard's file references if this node has begun to lead it."""
@@ -145,6 +147,13 @@ class FileShipper:
         """Make the next `look_at` scan the shard again, because its files are unverified."""
         self._terms.pop(shard, None)
         self._checking.discard(shard)
+
+    def retry_scans(self) -> None:
+        """Repeat the scans that stopped at a corrupt reference, which may have been rewritten or deleted since."""
+        shards, self._unreadable = sorted(self._unreadable), set()
+        for replica in filter(None, map(self._served, shards)):
+            self.look_again(replica.id)
+            self.look_at(replica)
 
     def start_over(self) -> None:
         """Abandon the current upload and rescan all shards, because the store now contains a different archive."""
@@ -225,11 +234,19 @@ class FileShipper:
         """Process the files that were referenced, or that this node stopped waiting for, since the last call."""
         if self._files.named_now:
             named, self._files.named_now = self._files.named_now, {}
+            shards_of = cache(self._shards_of)
             for hash, name in named:
-                self._named(hash, self._context.router.shard_of(*name))
+                for shard in shards_of(name):
+                    self._named(hash, shard)
         if self._files.settled:
             settled, self._files.settled = self._files.settled, {}
             self._queue |= {(hash, shard): True for hash in settled for shard in sorted(self._absent.pop(hash, ()))}
+
+    def _shards_of(self, name: Name) -> list[ShardId]:
+        """Return a document's shard in the shard map, and any other scanned shard that owns it. The map may be stale."""
+        mapped, at = self._context.router.shard_of(*name), key_hash(*name)
+        scanned = filter(None, map(self._replicas.get, self._terms))
+        return [mapped, *[each.id for each in scanned if each.id != mapped and at in range(*each.cache.interval)]]
 
     def _named(self, hash: str, shard: ShardId) -> None:
         """Handle a new reference to a file. The archive may have lost or deleted the file while it was unreferenced."""
@@ -259,8 +276,11 @@ class FileShipper:
         named: dict[str, int] = {}
         after_next = b""
         if replica is not None:
-            with suppress(StorageDamaged):  # the next base detects this too, and hands over leadership
+            try:
                 named, after_next = replica.stored.named_files(after, NAMES_AT_ONCE)
+            except StorageDamaged:  # the next base detects this too, and hands over leadership
+                self._unreadable.add(shard)
+                self._checking.discard(shard)
         for hash in named:
             self._note(hash, shard)
         if after_next:

@@ -106,6 +106,7 @@ RARER = (
     "slow_emptying_not_noticed",
     "rollback_forgotten",
     "stale_file_note_trusted",
+    "file_routed_by_stale_map",
     "heal_without_a_base",
     "damaged_base_kept",
     "base_without_its_pack_kept",
