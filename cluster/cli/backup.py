@@ -15,7 +15,7 @@ import typer
 from rich.text import Text
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
-from cluster.cli.backup_plan import cut_fields, say_cut, say_shards, say_unarchived, shard_rows
+from cluster.cli.backup_plan import cut_fields, say_cut, say_shards, say_unarchived, shard_rows, warn
 from cluster.cli.output import changing, command, err, if_json, out, progress, say, styled, table, wants_json
 from cluster.cli.reach import Cluster
 from cluster.cli.restore_target import check_empty, claimed
@@ -171,16 +171,19 @@ def restore(
     row = _row(cluster, plan.catalog, plan) | {"directory": str(directory), "plan": shard_rows(plan), "dry_run": dry_run}
     extent = f"{counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC"
     row["files_unarchived"] = plan.catalog.files_unarchived
-    _say_wrong(row)
-    say_unarchived(plan.catalog.files_unarchived)
     if dry_run:
+        _say_wrong(row)
+        say_unarchived(plan.catalog.files_unarchived)
         if_json(row)
         say_shards(row["plan"])
         say(f"{directory} would have {extent}; nothing was written")
         say_cut(row)
         return
+    # An interrupted restore prints no result, but may leave a directory that can be started.
+    _print_problems(row)
+    say_unarchived(plan.catalog.files_unarchived, warn)
+    say_cut(row, show=warn)
     number = place.numbered(cluster)
-    say_cut(row)  # first, because an interruption may leave a directory that can be started
     os.umask(ONLY_OWNER)  # RocksDB creates its files with the umask
     written = write_directory(directory, NodeId(node_id), place.archive(cluster), plan, number)
     with claimed(directory), progress("restoring", len(plan.objects)) as advance, closing(written):
@@ -248,9 +251,6 @@ def _moment_ms(text: str) -> float:
     return at.timestamp() * 1000
 
 
-# -- the directory -----------------------------------------------------------------------------------------------------------
-
-
 # -- output ------------------------------------------------------------------------------------------------------------------
 
 
@@ -281,8 +281,11 @@ def _yes(can: bool) -> Text:
 
 
 def _say_wrong(row: dict[str, Any]) -> None:
-    if wants_json():  # the JSON row already includes this
-        return
+    if not wants_json():  # the JSON row already includes this
+        _print_problems(row)
+
+
+def _print_problems(row: dict[str, Any]) -> None:
     for text in dict.fromkeys([*row["missing"], *row["problems"].values()]):
         err.print(f"{row['cluster']}: {text}", style="red", soft_wrap=True)
     for text in row["gaps"]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from cluster.cli.output import out, say, table, wants_json
+from cluster.cli.output import err, out, say, table, wants_json
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.words import counted, moment
 
@@ -74,6 +74,11 @@ def say_shards(rows: list[dict[str, Any]]) -> None:
     out.print(shown)
 
 
+def warn(text: str, style: str) -> None:
+    """Print a warning about a loss, to stderr with --json."""
+    (err if wants_json() else out).print(text, style=style, soft_wrap=True)
+
+
 def say_unarchived(count: int, show: Callable[[str, str], None] = say) -> None:
     """Warn about large files that replayed commands reference but that are missing from the archive."""
     if count:
@@ -84,36 +89,36 @@ def say_unarchived(count: int, show: Callable[[str, str], None] = say) -> None:
         )
 
 
-def say_cut(row: dict[str, Any], prefix: str = "") -> None:
+def say_cut(row: dict[str, Any], prefix: str = "", show: Callable[[str, str], None] = say) -> None:
     """Print `cut_fields`."""
     for each in row["before_gaps"]:
         lost = f"its commands after {moment(each['until_ms'], seconds=True)} UTC" if each["until_ms"] else "commands of any age"
-        say(f"{prefix}shard {each['shard']} ends before a gap, and loses {lost}", "yellow")
+        show(f"{prefix}shard {each['shard']} ends before a gap, and loses {lost}", "yellow")
     for each in row["hidden"]:
-        say(f"{prefix}shard {each['shard']} loses any later commands in {each['object']}", "yellow")
+        show(f"{prefix}shard {each['shard']} loses any later commands in {each['object']}", "yellow")
     for document in row["lost"]:
-        say(f"{prefix}{document} is lost with its pack", "yellow")
+        show(f"{prefix}{document} is lost with its pack", "yellow")
     for in_latest, heading in _LEFT_OUT.items():
         if shards := [each for each in row["left_out"] if each["in_latest"] == in_latest]:
-            say(f"{prefix}{heading}:")
+            show(f"{prefix}{heading}:", "")
         for each in shards:
             entries = counted(each["entries"], "entry", "entries")
             commands = f" with {counted(each['commands'], 'command')}" if each["commands"] else ""
             since = f" since {moment(each['since_ms'], seconds=True)} UTC" if each["since_ms"] else ""
             more = ", plus any commands that only its base has" if each["more_in_base"] else ""
-            say(f"  shard {each['shard']}: {entries}{commands}{since}{more}")
+            show(f"  shard {each['shard']}: {entries}{commands}{since}{more}", "")
     omitted = [each for each in row["left_out"] if each["commands"] or each["more_in_base"]]
     if any(each["shard"] == SYSTEM_SHARD for each in (*row["before_gaps"], *row["hidden"], *omitted)):
-        say(f"{prefix}{SETTINGS_LOST}", "yellow")
+        show(f"{prefix}{SETTINGS_LOST}", "yellow")
     if row["erased"]:
-        say(f"{prefix}left out because of a later erasure: {counted(row['erased'], 'document')}")
+        show(f"{prefix}left out because of a later erasure: {counted(row['erased'], 'document')}", "")
     if row["erased_histories"]:
         living = counted(row["erased_histories"], "document")
-        say(f"{prefix}that includes {living} of which only the history was erased: an earlier state could reveal it", "yellow")
+        show(f"{prefix}that includes {living} of which only the history was erased: an earlier state could reveal it", "yellow")
     for reason in row["unverified"]:
-        say(f"{prefix}messages between documents may be lost or repeated: {reason}", "yellow")
+        show(f"{prefix}messages between documents may be lost or repeated: {reason}", "yellow")
     for document in row["healed"]:
-        say(
+        show(
             f"{prefix}check {document} after a restore: replay may repeat a state that its replicas outvoted",
             "yellow",
         )

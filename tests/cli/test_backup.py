@@ -145,24 +145,37 @@ def test_a_restore_ends_before_a_gap_only_if_it_is_told_to(tmp_path: Path) -> No
         ("left_out", {"in_latest": True, "entries": 1, "commands": 1, "since_ms": 0, "more_in_base": False}),
     ],
 )
-def test_only_an_early_end_of_shard_0_warns_of_an_earlier_retention(
-    monkeypatch: pytest.MonkeyPatch, shard: int, cause: str, details: dict[str, Any]
-) -> None:
+def test_only_an_early_end_of_shard_0_warns_of_an_earlier_retention(shard: int, cause: str, details: dict[str, Any]) -> None:
     lines: list[str] = []
-    monkeypatch.setattr("cluster.cli.backup_plan.say", lambda text, style="": lines.append(text))
-    say_cut(cut_fields(None) | {cause: [{"shard": shard, **details}]})
+    say_cut(cut_fields(None) | {cause: [{"shard": shard, **details}]}, show=lambda text, style: lines.append(text))
     assert sum("retention" in line for line in lines) == (shard == 0)
 
 
-def test_a_restore_gives_up_a_damaged_end_of_the_log_only_if_it_is_told_to(archive: Path, tmp_path: Path) -> None:
+def damage_newest_logs(archive: Path) -> None:
     for path in (archive / CLUSTER / "log").glob("*/*"):
         if path == max(path.parent.glob(path.name.partition("-")[0] + "-*")):
             path.write_bytes(path.read_bytes()[:-5])
+
+
+def test_a_restore_gives_up_a_damaged_end_of_the_log_only_if_it_is_told_to(archive: Path, tmp_path: Path) -> None:
+    damage_newest_logs(archive)
     assert (moot("list", archive).exit_code, "cannot be restored" in moot("verify", archive).output) == (1, True)
     refused = moot("restore", archive, tmp_path / "n1")
     assert (refused.exit_code, "--skip-unreadable" in refused.output, (tmp_path / "n1").exists()) == (6, True, False)
     planned = moot("restore", archive, tmp_path / "n1", "--skip-unreadable", "--dry-run")
     assert (planned.exit_code, "loses any later commands" in planned.output) == (0, True)
+
+
+def test_a_restore_with_json_warns_before_it_writes(archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def create(self: ObjectStore, name: str, body: bytes) -> Created:
+        raise KeyboardInterrupt
+
+    damage_newest_logs(archive)
+    monkeypatch.setattr(ObjectStore, "create", create)
+    shown = moot("restore", archive, tmp_path / "n1", "--skip-unreadable", "--json")
+    assert not (tmp_path / "n1").exists()
+    for warning in ("is damaged", "loses any later commands"):
+        assert (warning in shown.stderr, warning in shown.stdout) == (True, False)
 
 
 def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) -> None:
@@ -180,7 +193,7 @@ def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) 
     for command in (("list", folder), ("verify", folder), ("restore", folder, tmp_path / "n1")):
         shown = moot(*command)
         assert (shown.exit_code, f"shard {bank.shard_of(bank.b)}: 1 entry with 1 command since" in shown.output) == (0, True)
-    (left_out,) = json.loads(moot("restore", folder, tmp_path / "n2", "--json").output)["left_out"]
+    (left_out,) = json.loads(moot("restore", folder, tmp_path / "n2", "--json").stdout)["left_out"]
     assert (left_out["shard"], left_out["entries"], left_out["commands"]) == (bank.shard_of(bank.b), 1, 1)
     latest = moot("restore", folder, tmp_path / "n3", "--latest")
     assert ("leaves out" in latest.output, "may be lost or repeated" in latest.output) == (False, True)
