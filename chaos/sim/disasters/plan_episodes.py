@@ -11,17 +11,18 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
+from chaos.checkers.disasters.folder import Folder
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.split_episodes import base_of
 from chaos.sim.disasters.strikes import links_of, until
 from chaos.sim.disasters.traffic import KEYS, PATIENCE_MS
 from cluster.archive.logs import encode_log
-from cluster.archive.names import BASES, LOGS, PACKS, parse_base_name
+from cluster.archive.names import BASES, DAY_MS, LOGS, PACKS, parse_base_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
 from cluster.raft.events import Propose
 from cluster.raft.messages import Run
-from cluster.restore.catalog import read_catalog, sound
+from cluster.restore.catalog import Archive, read_catalog, sound
 from cluster.restore.restore import plan_restore
 from cluster.shard.model.document import packs_of
 from cluster.shardmap.hashing import HASH_SPACE
@@ -218,6 +219,71 @@ async def damaged_end_of_log(stage: Stage) -> None:
         plan_restore(world.stores.archive_of(world.archives.complete_cluster))
     except ArchiveDamaged:
         objects |= intact
+
+
+async def damaged_log_shipped_again(stage: Stage) -> None:
+    """A leader finds its newest log object damaged, and starts over. A restore is planned after its first new object."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    await stage.elect(SYSTEM_SHARD, N1)
+    await stage.elect(FIRST, N1)
+    await stage.complete_archive()
+    archiver = world.nodes[N1].core.archiver
+    assert archiver is not None, "the episode has an archive"
+    setattr(archiver._logs, "_call", lambda _: None)  # noqa: B010 (outside the simulator, roll calls are hours apart)
+    await stage.write(KEYS[:1], times=3)
+    await stage.housekeep()
+    damaged, last = stage.archived_logs(N1)[-1], world.nodes[N1].core.replicas[FIRST].applied
+    await stage.traffic.retry_upgrades()  # shows that the damaged object is not the system shard's last
+    await stage.ship()
+    older = set(objects)
+    with patch.dict(objects, {damaged: objects[damaged][:-5]}):
+        await until(lambda: stage.archived_logs(N1)[-1] not in older)
+        newer = {path: body for path, body in objects.items() if path not in older}
+        first = next(path for path in stage.archived_logs(N1) if path in newer)
+        for path in newer.keys() - {first}:
+            del objects[path]
+        _check_restores(world.stores.archive_of(world.machines.cluster), last)
+    objects |= newer
+    delattr(archiver._logs, "_call")
+
+
+async def listed_log_missing(stage: Stage) -> None:
+    """The store still lists the newest log objects, but reports them as missing when a restore reads them."""
+    world = stage.world
+    await stage.complete_archive()
+    cluster = world.machines.cluster.hex()
+    older = Folder(world.stores.bucket, cluster)
+    await stage.write()
+    await stage.ship()
+    last = (await stage.leader(FIRST)).core.replicas[FIRST].applied
+    with patch.object(older, "names", Folder(world.stores.bucket, cluster).names):
+        _check_restores(Archive(older, cluster), last)
+
+
+async def survivor_days_behind(stage: Stage) -> None:
+    """A survivor has shipped no log before its recovery. Its clock is days behind, so its log objects seem the oldest."""
+    world = stage.world
+    await stage.complete_archive()
+    survivor = min((N1, N2, N3), key=lambda name: len(stage.archived_logs(name)))
+    world.passed_ms += DAY_MS
+    await stage.traffic.retry_upgrades()
+    await stage.write()
+    await stage.ship()
+    stage.destroy(*[name for name in (N1, N2, N3) if name != survivor])
+    world.nodes[survivor].wall_jump_ms -= 3 * DAY_MS
+    await stage.try_recovery(*sorted(world.machines.destroyed))
+    await stage.housekeep()
+    await stage.write()
+    await stage.ship()
+    _check_restores(world.stores.archive_of(world.machines.cluster), world.nodes[survivor].core.replicas[FIRST].applied)
+    world.nodes[survivor].wall_jump_ms += 3 * DAY_MS
+
+
+def _check_restores(archive: Archive, last: int) -> None:
+    """Check that a restore without options is rejected, or includes this entry of the first shard."""
+    with suppress(ArchiveDamaged):
+        if (restored := plan_restore(archive).pasts[FIRST].last) < last:
+            raise Violation("losses", f"a restore without options ends at entry {restored}, although {last} was archived")
 
 
 async def _lose_everything(stage: Stage, keys: Iterable[str] = KEYS) -> None:
