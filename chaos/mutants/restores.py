@@ -252,6 +252,21 @@ def damaged_end_of_log_ignored(patch: Patch) -> None:
     patch.set(restore, "hidden_from_restore", lambda *arguments: {})
 
 
+@mutant("entries that are shipped again hide a damaged log object", _in("damaged-log-shipped-again"), checker="losses")
+def repeated_entries_count_as_progress(patch: Patch) -> None:
+    patch.set(unreadable, "_without_repeats", lambda line: unreadable._logs_from_forks([line]))
+
+
+@mutant("a listed object that cannot be found counts as expired", _in("listed-log-missing"), checker="losses")
+def listed_log_counts_as_expired(patch: Patch) -> None:
+    patch.set(catalog.Catalog, "check_vanished", lambda *arguments: None)
+
+
+@mutant("a restore skips the log of a node whose clock is days behind", _in("survivor-days-behind"), checker="losses")
+def slow_writer_skipped(patch: Patch) -> None:
+    patch.set(catalog, "_has_later_writer", lambda *arguments: False)
+
+
 @mutant("a later timeline hides damaged log objects from a restore", _in("time-in-damaged-log"), checker="losses")
 def damaged_log_before_recovery_ignored(patch: Patch) -> None:
     patch.set(unreadable, "_begun_later", lambda *arguments: {})

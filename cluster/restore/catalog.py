@@ -2,8 +2,8 @@
 
 An archive grows by thousands of objects a day, and the latest state needs nothing older than the newest bases. Log objects are
 therefore read backwards, a day at a time, until every shard has a restore source without a gap
-(`cluster.restore.restore_source`). If clocks were wrong, the sequence numbers of a node's objects reveal that an older day
-contains newer entries.
+(`cluster.restore.restore_source`). If clocks were wrong, the sequence numbers of a node's objects, or the contents of its last
+one, reveal that an older day contains newer entries.
 
 Invariant: everything in the catalog has been read and matches its digest. An object that is missing, corrupt or from another
 cluster is listed in `problems` and is not used. An object that retention deletes concurrently (`cluster.archive.retention`)
@@ -206,6 +206,8 @@ class Catalog:
     """The number of files that replayed commands upload and that are not in the archive. Set when a plan is checked."""
     disputed: set[str] = field(default_factory=set)
     """The log objects that disagree with another on a shard's entries. Their entries of other shards are still used."""
+    vanished: set[str] = field(default_factory=set)
+    """The objects that were listed, but not found when they were read."""
     heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
     """The archived heals, by shard and timeline."""
     abandoned: dict[ShardId, list[AbandonedRun]] = field(default_factory=dict)
@@ -377,9 +379,17 @@ class Catalog:
         self.aside = []
 
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
-        """Record an unusable object. An object that vanished after it was listed has merely expired, and is ignored."""
-        if not isinstance(error, ObjectGone):
+        """Record an unusable object. One that vanished after it was listed may have expired, which `check_vanished` tests."""
+        if isinstance(error, ObjectGone):
+            self.vanished.add(name)
+        else:
             self.problems[name] = error.message
+
+    def check_vanished(self, archive: Archive) -> None:
+        """Record the vanished objects that the store still lists as problems. Raises Unavailable."""
+        for folder in sorted({name.partition("/")[0] for name in self.vanished}):
+            for name in sorted(self.vanished.intersection(archive.names(f"{folder}/"))):
+                self.problems[name] = f"{name} is listed, but the store cannot find it"
 
 
 def _reached_ms(bases: list[Base]) -> int:
@@ -399,7 +409,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
     _note_missing(names, catalog)
     enough = False
     for day, named in reversed([(day, list(named)) for day, named in groupby(names, _day_of)]):
-        if enough and not whole and not _hides_newer(names, day):
+        if enough and not whole and not _hides_newer(names, day) and not _has_later_writer(archive, catalog, names, day):
             catalog.whole = False
             break
         enough = _is_enough(catalog)  # read one extra day, because nodes' clocks disagree around midnight
@@ -409,6 +419,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
             else:
                 _note_log(catalog, name, pieces)
         catalog.since = day
+    catalog.check_vanished(archive)
     _compare_doubles(archive, catalog)
     _settle_reshipped(archive, catalog)
     _extend_to_target(archive, catalog)
@@ -455,6 +466,20 @@ def _hides_newer(names: list[str], day: str) -> bool:
     """Whether clock errors made a node write an object dated `day` or earlier after one with a later date."""
     written = sorted([(found.node, found.boot, found.number, found.day) for name in names if (found := parse_log_name(name))])
     return any(one[0] == other[0] and other[-1] <= day < one[-1] for one, other in pairwise(written))
+
+
+def _has_later_writer(archive: Archive, catalog: Catalog, names: list[str], day: str) -> bool:
+    """Whether some node's last object is dated `day` or earlier, but may have entries beyond those in the catalog.
+
+    A shard's only voter dates its objects by its own clock, and may never have written one with a correct date.
+    """
+    written = sorted([(found.node, found.boot, found.number, name) for name in names if (found := parse_log_name(name))])
+    last = {node: name for node, _, _, name in written}
+    ends = {shard: (number, line.logged) for (shard, number), line in sorted(catalog.lines.items()) if line.segments}
+    return any(
+        isinstance(pieces, ArchiveDamaged) or any((part.line, part.last) > ends.get(part.shard, (0, 0)) for part, _ in pieces)
+        for _, pieces in archive.logs([name for name in last.values() if _day_of(name) <= day])
+    )
 
 
 def _is_enough(catalog: Catalog) -> bool:

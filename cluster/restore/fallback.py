@@ -25,6 +25,7 @@ def exclude_damaged(archive: Archive, catalog: Catalog, bases: Iterable[Base]) -
             if isinstance(records, ArchiveDamaged):
                 catalog.note_wrong(name, records)
                 catalog.exclude(base)
+    catalog.check_vanished(archive)
 
 
 def fall_back(archive: Archive, catalog: Catalog, loads: Sequence[Load], lacks: Lacks) -> bool:

@@ -103,7 +103,21 @@ def _may_precede(name: str, lines: Mapping[int, LogLineage]) -> bool:
 
 
 def _logs_of(lines: Iterable[LogLineage]) -> list[LogName]:
-    return [log for line in lines for each in line.segments if (log := parse_log_name(each.name))]
+    """Return the log objects that show how far these timelines had advanced."""
+    return [log for line in lines for log in _without_repeats(line)]
+
+
+def _without_repeats(line: LogLineage) -> Iterator[LogName]:
+    """Yield a timeline's log objects, except those that end before an earlier object of the same node.
+
+    A leader that finds a corrupt object starts over, and ships its oldest entries first.
+    """
+    reached: dict[str, int] = {}
+    logs = [(log, each.last) for each in line.segments if (log := parse_log_name(each.name))]
+    for log, last in sorted(logs, key=lambda each: (each[0].boot, each[0].number)):
+        if last >= reached.get(log.node, 0):
+            reached[log.node] = last
+            yield log
 
 
 def _logs_from_forks(lines: Iterable[LogLineage]) -> list[LogName]:

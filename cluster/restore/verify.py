@@ -35,6 +35,7 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     _note_wrong(catalog, archive.each(old, lambda name, body: decode_history(name, body, archive.cluster)))
     _note_wrong(catalog, archive.each(archive.names(ERASED), lambda name, body: decode_erased(name, body, archive.cluster)))
     files = _verify_files(archive, catalog)
+    catalog.check_vanished(archive)
     plan = None
     try:
         plan = checked(archive, planned(archive, catalog), files)
