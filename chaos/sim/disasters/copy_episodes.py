@@ -12,7 +12,8 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.split_episodes import base_of
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
-from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
+from cluster.core import node_metadata
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId, Term
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import Origin, RecoveryPlan
 from cluster.shard.health import HealthEvent
@@ -291,6 +292,40 @@ async def second_reserve_damaged_later(stage: Stage) -> None:
     stage.restart(N1)
 
 
+async def source_damaged_beside_reserve(stage: Stage) -> None:
+    """The confirmed plan continues from N1's replica, which then finds a corrupt document. N1 also has an older reserve."""
+    lost = N2, N3, N4
+    await _lose_source_beside_two_copies(stage)
+    stage.destroy(N4)
+    await stage.try_recovery(*lost, only=[SYSTEM_SHARD])  # otherwise a second round would check the plan again
+    work = Recovery(stage.world.machines.places, frozenset(lost))
+    plan = await work.plan()
+    _find_fault(stage, diverged=False)
+    with suppress(RecoveryInterrupted):
+        await work.carry_out(plan, "an episode", lambda _: None)
+    await _expect_forfeit(stage, FIRST, lost, "its newer copy")
+    await stage.try_recovery(*lost)
+    stage.restart(N1)
+
+
+async def reserve_on_blank_node(stage: Stage) -> None:
+    """N1 lost its store long ago. It has a reserve, and is slow to create its new replica. Then the source is destroyed."""
+    node = stage.world.nodes[N1]
+    node_metadata.start_over(node.disk, node.core.liveness.store_id)  # the mark outlasts the rebuild of all replicas
+    stage.restart(N1)
+    await stage.write()
+    stage.expect_no_loss()
+    await _lose_only_voter(stage)
+    stage.ignore_invitations(N1, FIRST)
+    await stage.try_recovery(N3)
+    join = stage.world.loop.begin(stage.add_voter(FIRST, N1))
+    await stage.housekeep()  # the leader has noticed that N1 does not run the new replica
+    stage.restart(N1)
+    await until(lambda: node.up and FIRST in node.core.replicas, every_s=0.0002)
+    join.cancel()
+    stage.destroy(N2)
+
+
 async def cession_after_resuming(stage: Stage) -> None:
     """Like `cession_of_last_copy`, but the parent keeps its log, so it resumes and cedes the range without a recovery."""
     stage.remove_cause(await _lose_child_before_cession(stage))
@@ -502,6 +537,21 @@ async def split_over_corrupt_child(stage: Stage) -> None:
     """Like `split_over_lost_child`, but the child also has a corrupt document, so no recovery can continue from it."""
     child, number = await _recover_child_before_split(stage)
     stage.world.nodes[N1].ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
+    await stage.housekeep()
+    await _split_beside_lost_log(stage, child, number)
+    await _expect_forfeit(stage, child, (N2, N3), "the newest commands")
+
+
+async def split_over_two_copies(stage: Stage) -> None:
+    """Like `split_over_corrupt_child`, but N1 also has an older reserve of the child, which is intact."""
+    node = stage.world.nodes[N1]
+    child, number = await _recover_child_before_split(stage)
+    stage.postpone_release(N1)
+    node.ask(lambda core, _: core.recovery._reserves.preserve(child, HASH_SPACE - 1, Term(0)))
+    await until(lambda: child in node.core.recovery.reserved)
+    await stage.leader(child)
+    await stage.write(stage.keys_in(child))
+    node.ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
     await stage.housekeep()
     await _split_beside_lost_log(stage, child, number)
     await _expect_forfeit(stage, child, (N2, N3), "the newest commands")

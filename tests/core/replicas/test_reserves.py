@@ -9,9 +9,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from chaos.sim.bare_admin import run_command
 from cluster.core.node_metadata import Held, Phase
 from cluster.core.replicas.reserves import Reserves
-from cluster.ids import DocumentId, NodeId, Term
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, Term
+from cluster.overview.recovery import RecoveryInterrupted
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
@@ -20,7 +22,7 @@ from cluster.storage import keys, shard_copy
 from cluster.storage.engine import Batch, Family
 from cluster.storage.rocks import RocksEngine
 from tests.core.moving import KEY, SHARD, move, replica_at, step_of
-from tests.core.recoveries import recover
+from tests.core.recoveries import command, recover
 from tests.core.replicas.test_quorum_recovery import lose
 from tests.core.world import World, tallies
 
@@ -230,3 +232,28 @@ def test_a_reserve_goes_aside_and_back_on_rocksdb(tmp_path: Path) -> None:
         recover(world, "n2", *LOST, dated=True)
         assert numbers(world, "n1") == [0, 1]
         assert not has_keys_aside(world)
+
+
+def test_a_reserve_beside_a_newer_replica_is_evidence_about_an_archive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Reserves, "release", lambda reserves: None)
+    world = recovered()
+    move(world, None, "n1")
+    assert world.nodes[NodeId("n1")].core.recovery.salvages()[SHARD].configuration.lineage.line == 0
+
+
+def test_a_log_is_not_cut_at_an_entry_that_was_intact_when_the_plan_was_made() -> None:
+    world, _ = tallies(KEY, nodes=3, shards=1, registry=True)
+    for amount in (1, 2, 3):
+        add(world, "n1", amount)
+    lose(world, "n2", "n3")
+    node, last, batch = world.nodes[NodeId("n1")], replica_at(world, "n1").raft.last_index, Batch()
+    recover(world, "n2", "n3", only=frozenset([SYSTEM_SHARD]))
+    work = command(world, "n2", "n3")
+    plan = run_command(work.plan(), world.run)
+    batch.put(Family.LOG, keys.log_entry(SHARD, last - 1), b"corrupt")
+    node.engine.write(batch)
+    node.core._held.stop(SHARD)  # without a checkpoint, as in a restart
+    node.core._lost_logs.failed_to_open(SHARD, "an entry is corrupt")
+    with pytest.raises(RecoveryInterrupted):
+        run_command(work.carry_out(plan, "a test", lambda step: None), world.run)
+    assert node.engine.get(Family.LOG, keys.log_entry(SHARD, last)) is not None
