@@ -187,7 +187,7 @@ class LostLogs:
         """
         shard = item.shard.shard
         record = self._held.records.get(shard)
-        if shard in self._replicas or self._held.split_will_create(item.shard):
+        if (record is not None and record.replica) or self._held.split_will_create(item.shard):
             return
         if item.over:
             is_lost = shard in self._held.lost and self._held.lost[shard].lost == item.replica
@@ -199,13 +199,23 @@ class LostLogs:
                 self._held.save(msgspec.structs.replace(record, term=term, lost=NO_REPLICA, why=""))
                 self._liveness.floor_term(shard, term)
                 self._liveness.accept(shard)
-        elif self._blank and (record is None or item.replica > record.highest):
+        elif self._may_have_had(shard, item.replica):
             term = record.term if record is not None else item.term
             self._salvages.pop(shard, None)
             self._held.save(
                 Held(item.shard, NO_REPLICA, item.replica, Configuration(()), term, lost=item.replica, why=_WHOLE_STORE)
             )
             self._liveness.refuse(shard)
+
+    def _may_have_had(self, shard: ShardId, replica: ReplicaId) -> bool:
+        """Whether a replica may have been in a store that this node lost.
+
+        A node stays blank permanently. A reserve shows that a recovery has removed all replicas from before the loss.
+        """
+        if not self._blank or shard in self._held.reserves or shard in self._held.aside:
+            return False
+        record = self._held.records.get(shard)
+        return record is None or replica > record.highest
 
     def may_create(self, shard: ShardId) -> bool:
         """Whether a replica of the shard may be created here. A blank node must first learn whether it had one."""
