@@ -45,7 +45,7 @@ from cluster.errors import (
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import IDS_SKIPPED, has_quorum
-from cluster.placement.surveys import Ceilings, Continuation, ShardStart, Survey
+from cluster.placement.surveys import Ceilings, Continuation, Extent, ShardStart, Survey, SurvivingReplica
 from cluster.raft.configuration import encode, highest_of, single_survivor
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Run
@@ -56,6 +56,8 @@ from cluster.shardmap.map import Split
 from cluster.shardmap.recoveries import recorded_system_fork
 
 NOBODY = ReplicaId(0)
+_Damage = tuple[ShardId, Extent]
+"""A copy that is corrupt, or whose log a salvage would cut off."""
 
 
 class QuorumRecovery:
@@ -92,6 +94,10 @@ class QuorumRecovery:
         self._aside = aside
         self._survivors = survivors
         self._agreed = {each.shard: each for each in agreed}
+        self._reported: frozenset[_Damage] = frozenset()
+        """The damaged copies in the last survey."""
+        self._planned: frozenset[_Damage] = frozenset()
+        """The damaged copies in the survey that preceded the last accepted plan."""
 
     @property
     def opens_shards(self) -> bool:
@@ -122,12 +128,14 @@ class QuorumRecovery:
         decided = self._metadata.current
         registered = {each.node: each for each in decided.nodes}
         removed = {node for node, known in registered.items() if not known.belongs}
+        best, others = self._survivors.surveyed(), self._survivors.other_copies()
+        self._reported = _damage_in((*best, *others))
         return Survey(
             self._node,
             self._heard(lost),
             frozenset(self._barred),
             lost & (registered.keys() | placed | self._barred | {self._node, *self._peers}),
-            self._survivors.surveyed(),
+            best,
             shard_map.version,
             {shard.shard: tuple([place.node for place in shard.replicas]) for shard in shard_map.shards},
             frozenset(removed.union(*[each.lost for each in decided.recoveries])),
@@ -136,7 +144,7 @@ class QuorumRecovery:
             self._ceilings(),
             frozenset(self._peers),
             tuple(self._agreed.values()),
-            self._survivors.other_copies(),
+            others,
         )
 
     def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:
@@ -180,6 +188,7 @@ class QuorumRecovery:
         if self._node in nodes:
             raise NodeAlive(f"{self._node} is not lost: it is responding", node=self._node)
         self._survivors.check_covered(continuations)
+        self._planned = self._reported
         agreed = (self._agreed if nodes <= self._barred else {}) | {each.shard: each for each in continuations}
         if agreed != self._agreed:
             self._agreed = agreed
@@ -227,17 +236,24 @@ class QuorumRecovery:
         salvage = self._aside.salvage(shard)
         if isinstance(salvage, Salvage) and self._survivors.prefers_aside(shard):
             self._lost_of(shard, salvage.configuration, NOBODY, vacated, now_ms)
+            self._check_planned(shard)
             self._aside.put_back(shard)
             self._lost_logs.forget_salvage(shard)
+
+    def _check_planned(self, shard: ShardId) -> None:
+        """Raise StaleConfiguration if a copy has damage that the plan could not warn of. The caller would delete that data."""
+        if not _damage_in(self._survivors.copies(shard)) <= self._planned:
+            raise StaleConfiguration(f"{self._node} has found corruption in shard {shard} since the recovery was planned")
 
     def is_putting_back(self, shard: ShardId) -> bool:
         """Whether `revive` must wait for `put_back` to finish."""
         return self._aside.is_returning(shard)
 
     def revive(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> bool:
-        """Reopen a lost replica or a reserve if it can be salvaged, and return whether it can. Raises QuorumStands.
+        """Reopen a lost replica or a reserve if it can be salvaged, and return whether it can.
 
-        Its new id is above any that the lost nodes may have allocated, and below that of the recovered replica.
+        Its new id is above any that the lost nodes may have allocated, and below that of the recovered replica. Raises
+        QuorumStands and StaleConfiguration.
         """
         salvage = self._lost_logs.salvage(shard)
         if not isinstance(salvage, Salvage) or not salvage.last_index:
@@ -245,6 +261,7 @@ class QuorumRecovery:
         record = self._held.records[shard]
         replica = ReplicaId(max(record.highest, highest_of(salvage.configuration)) + IDS_SKIPPED // 2)
         self._lost_of(shard, salvage.configuration, replica, vacated, now_ms)
+        self._check_planned(shard)
         salvage.write(self._turn.batch)
         self._held.save(msgspec.structs.replace(record, replica=replica, highest=replica, reserve=False))
         self._held.open_again(shard)
@@ -371,6 +388,10 @@ class QuorumRecovery:
             else:
                 self._replicas[shard] = replica
                 self._replica_changed(replica, now_ms)
+
+
+def _damage_in(copies: Sequence[SurvivingReplica]) -> frozenset[_Damage]:
+    return frozenset((each.shard, each.extent) for each in copies if each.is_corrupt or each.damaged_through)
 
 
 def _inherited(replica: ShardReplica) -> LogIndex:

@@ -78,6 +78,10 @@ class Survivors:
         refused = self._readable_refusals()
         return tuple([each for shard in sorted(self._held.aside) for each in self._copies(shard, refused)[1:]])
 
+    def copies(self, shard: ShardId) -> list[SurvivingReplica]:
+        """Describe this node's copies of one shard, best first. Raises StaleConfiguration while one is about to be opened."""
+        return self._copies(shard, [])
+
     def salvages(self) -> dict[ShardId, Salvage]:
         """Return the copies in `surveyed` that are stopped and can be revived."""
         best = {
@@ -97,7 +101,7 @@ class Survivors:
         for shard, record in self._held.records.items():
             if not sources.concern(shard, record.shard.start, self._widest_end(record)):
                 continue
-            for replica in self._copies(shard, []):
+            for replica in self.copies(shard):
                 copy = StoredCopy(self._node, record.shard.start, replica)
                 for each in sources.losing(copy):
                     what = "entries" if copy.exceeds(each) else "history rows"
