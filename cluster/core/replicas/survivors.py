@@ -83,9 +83,11 @@ class Survivors:
         return self._copies(shard, [])
 
     def salvages(self) -> dict[ShardId, Salvage]:
-        """Return the copies in `surveyed` that are stopped and can be revived."""
+        """Return the best stopped copy of each shard, if it can be revived. A running replica may be better."""
         best = {
-            shard: self._aside.salvage(shard) if self.prefers_aside(shard) else self._lost_logs.salvage(shard)
+            shard: self._aside.salvage(shard)
+            if shard in self._replicas or self.prefers_aside(shard)
+            else self._lost_logs.salvage(shard)
             for shard in self._held.records
         }
         return {shard: each for shard, each in best.items() if isinstance(each, Salvage)}
