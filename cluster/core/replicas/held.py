@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
@@ -181,16 +181,26 @@ class HeldReplicas:
     def erase(self, shard: ShardId) -> None:
         """Erase a shard's data, and any copies that it staged for child shards."""
         erase_stored(shard, self._turn.batch)
+        for parent in self._replicas.values():
+            staging = parent.split_staging
+            if staging is not None and staging.split.child == shard and staging.copied and not staging.superseded:
+                parent.split_staging = parent.stored.prepare(staging.split)  # otherwise it could split without its copies
         was = self.records[shard].shard
         known = self._router.map
         children = [child.shard for child in known.starting_in(was.start + 1, was.end)]
         children += [split.child for split in known.state.splits if split.shard == shard]
-        # The data may predate a split, in which case another local replica may be staging one of these children.
+        self.erase_staged(children)
+        self.erased_at[shard] = self._outbox.written
+
+    def erase_staged(self, children: Iterable[ShardId]) -> None:
+        """Erase the documents that were staged for these shards, except for shards that exist here or are still being staged.
+
+        After a recovery, the ranges of local replicas can overlap, so the caller's replica may not be the one that staged them.
+        """
         staged = {each.split_staging.split.child for each in self._replicas.values() if each.split_staging is not None}
         for child in children:
             if child not in self.records and child not in staged:
                 forget_staged(child, self._turn.batch)
-        self.erased_at[shard] = self._outbox.written
 
 
 def halted_at(replica: ShardReplica) -> LogIndex:

@@ -25,7 +25,7 @@ from cluster.core.replicas.held import HeldReplicas
 from cluster.core.replicas.lifecycle import Vacancy
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, NodeId, ShardId
-from cluster.shard.persistence.split_data import NO_HEIR, SplitChild, SplitLeftovers, SplitStaging, forget_staged
+from cluster.shard.persistence.split_data import NO_HEIR, SplitChild, SplitLeftovers, SplitStaging
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import obstacle, prepare, propose
 from cluster.shardmap.map import ShardMap, Split
@@ -148,8 +148,7 @@ class SplitExecutor:
                 self._forget_copies(shard.shard)
 
     def _forget_copies(self, child: ShardId) -> None:
-        if child not in self._held.records:
-            forget_staged(child, self._turn.batch)
+        self._held.erase_staged([child])
 
     def _route(self, split: Split, child: ShardReplica) -> None:
         self._router.apply_split(split, child.shard.end, child.shard.configured, child.shard.replicas)
