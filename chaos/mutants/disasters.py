@@ -443,6 +443,27 @@ def lost_child_overwritten(patch: Patch) -> None:
     patch.set(ReplicaLifecycle, "_vacate_lost", lambda lifecycle, shard: Vacancy.FREE)
 
 
+@mutant("a split erases a corrupt child in favor of its older reserve", _in("split-over-two-copies"), checker="losses")
+def newer_child_erased(patch: Patch) -> None:
+    def vacate(lifecycle: ReplicaLifecycle, shard: ShardId) -> Vacancy:
+        if shard not in lifecycle._held.lost:
+            return Vacancy.FREE
+        lifecycle._reserves.keep_lost(shard)
+        return Vacancy.PENDING
+
+    patch.set(ReplicaLifecycle, "_vacate_lost", vacate)
+
+
+@mutant("a reserve replaces a source that became corrupt later", _in("source-damaged-beside-reserve"), checker="losses")
+def unplanned_damage_erased(patch: Patch) -> None:
+    patch.set(quorum_recovery.QuorumRecovery, "_check_planned", lambda recovery, shard: None)
+
+
+@mutant("a blank node records a loss over its reserve", _in("reserve-on-blank-node"), checker="losses")
+def reserve_taken_for_lost(patch: Patch) -> None:
+    patch.set(LostLogs, "_may_have_had", lambda logs, shard, replica: replica > logs._held.records[shard].highest)
+
+
 @mutant("corruption hides the timeline of a copy", _in("reserve-of-unknown-line"), checker="losses")
 def line_of_corrupt_copy_unknown(patch: Patch) -> None:
     patch.set(SurvivingReplica, "may_hide_line", False)

@@ -30,12 +30,14 @@ from cluster.core.node_metadata import Held
 from cluster.core.outbox import Outbox
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.held import HeldReplicas
-from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.lost_logs import WHOLE_STORE, LostLogs
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.survivors import Survivors
 from cluster.core.replicas.unsurveyed import follows_unknown_recovery
 from cluster.errors import InvalidRequest
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.placement.recovery_sources import skips_terms
+from cluster.raft.configuration import highest_of
 from cluster.raft.events import Campaign
 from cluster.raft.messages import AppendEntries, Configuration, RequestVote, SnapshotOffer
 from cluster.shard.messages.ready import AbsentItem, InquiryItem, InviteItem, RaftItem, RemovedItem
@@ -43,6 +45,7 @@ from cluster.shard.persistence.split_data import forget_staged
 from cluster.shard.removal import removal_of
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage
+from cluster.shard.split import Child
 from cluster.shardmap.map import Shard, ShardMap
 
 STRAYS_MAX = 64
@@ -62,7 +65,7 @@ class Vacancy(Enum):
     PENDING = auto()
     """A stopped copy of the child has to be moved first."""
     TAKEN = auto()
-    """A lost replica of the child stays in place, because a recovery can continue from it."""
+    """A lost replica of the child stays in place, because a recovery can continue from it or from its reserve."""
 
 
 class ReplicaLifecycle:
@@ -197,7 +200,8 @@ class ReplicaLifecycle:
         salvage = self._lost_logs.salvage(shard)
         if salvage is None or (isinstance(salvage, Salvage) and not salvage.last_index):
             return Vacancy.FREE
-        if isinstance(salvage, Salvage) and salvage.configuration.voters:
+        # As a second reserve it would be erased, although no plan has named it.
+        if (isinstance(salvage, Salvage) and salvage.configuration.voters) or self._survivors.prefers_aside(shard):
             return Vacancy.TAKEN
         self._reserves.keep_lost(shard)
         return Vacancy.PENDING
@@ -255,12 +259,32 @@ class ReplicaLifecycle:
         child = replica.child
         replica.child = None
         if child is not None:
-            known = self._held.records.get(child.shard.shard)
-            assert known is None or not known.replica, "a shard begins once"
-            # A blank node may have recorded this replica as lost. The replica never ran, so it has made no promises.
-            self._liveness.accept(child.shard.shard)
-            self._held.save(Held(child.shard, child.replica, child.replica, child.configuration, child.term))
-            self._held.opening[child.shard.shard] = child
+            record = self._record_of(child, is_recovered=bool(replica.raft.configuration.recovered))
+            if record.lost:
+                self._liveness.refuse(child.shard.shard)
+            else:
+                self._liveness.accept(child.shard.shard)
+            self._held.save(record)
+            self._held.opening[child.shard.shard] = msgspec.structs.replace(child, replica=record.replica, term=record.term)
+
+    def _record_of(self, child: Child, *, is_recovered: bool) -> Held:
+        """Return the record of a replica that a split creates.
+
+        A recovered parent can apply a split after the child has already run here. The new replica then lacks the votes and
+        entries of its id, so that id counts as lost, and the replica gets one that is not in its configuration.
+        """
+        record = Held(child.shard, child.replica, child.replica, child.configuration, child.term)
+        known = self._held.records.get(child.shard.shard)
+        if known is None:
+            return record
+        assert not known.replica, "a shard begins once"
+        never_ran = known.lost == child.replica and known.why == WHOLE_STORE  # a blank node has only heard of it
+        if is_recovered and child.replica <= known.highest and not never_ran:
+            # If the child was recovered too, its new timeline will assign the ids after `known.highest`.
+            used = 0 if skips_terms(child.term, known.term) else known.highest
+            unused = ReplicaId(max(used, highest_of(child.configuration)) + 1)
+            record = msgspec.structs.replace(record, replica=unused, lost=child.replica, why="a split has created it again")
+        return msgspec.structs.replace(record, highest=max(record.replica, known.highest), term=max(child.term, known.term))
 
     @property
     def busy(self) -> bool:

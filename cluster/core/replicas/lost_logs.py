@@ -39,7 +39,7 @@ from cluster.shard.removal import why_log_is_lost
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import ReadSalvage, Salvage, Unsalvageable
 
-_WHOLE_STORE = "the node's store was damaged, and all its data was lost"
+WHOLE_STORE = "the node's store was damaged, and all its data was lost"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +69,7 @@ class LostLogs:
         blank: bool,
     ) -> None:
         self._replicas = context.replicas
+        self._router = context.router
         self._liveness = context.liveness
         self._turn = context.turn
         self._replica_changed = context.replica_changed
@@ -163,6 +164,9 @@ class LostLogs:
         replica, salvage = self._replicas.get(shard), self._salvages.get(shard)
         if replica is not None:  # an interrupted recovery may have revived it
             return _is_only_voter(record.lost, replica.raft.configuration)
+        if isinstance(salvage, Unsalvageable) and shard in self._held.aside:  # a recovery may continue from the reserve
+            known = self._router.map.get(shard)
+            return known is not None and [each.replica for each in known.replicas] == [record.lost]
         return isinstance(salvage, Salvage) and _is_only_voter(record.lost, salvage.configuration)
 
     def announce(self, nodes: list[NodeId]) -> None:
@@ -203,7 +207,7 @@ class LostLogs:
             term = record.term if record is not None else item.term
             self._salvages.pop(shard, None)
             self._held.save(
-                Held(item.shard, NO_REPLICA, item.replica, Configuration(()), term, lost=item.replica, why=_WHOLE_STORE)
+                Held(item.shard, NO_REPLICA, item.replica, Configuration(()), term, lost=item.replica, why=WHOLE_STORE)
             )
             self._liveness.refuse(shard)
 

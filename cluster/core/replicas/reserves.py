@@ -32,6 +32,7 @@ from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.placement.recovery_sources import skips_terms
+from cluster.raft.configuration import members_of
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage
 from cluster.shardmap.map import Shard
@@ -143,6 +144,8 @@ class Reserves:
         replica = self._replicas.get(reserve.shard.shard)
         if replica is None or is_unsettled(replica) or replica.stored.lacking is not None:
             return False
+        if replica.replica not in members_of(replica.raft.configuration):
+            return False  # it was revived or split off again, so it may be older than the reserve
         is_recovered = not skips_terms(replica.raft.term_of(replica.raft.last_index), reserve.term)
         is_whole = is_recovered and replica.health.may_lead and replica.cache.interval[1] >= reserve.shard.end
         return is_whole and not any(unapplied_splits(replica))
