@@ -560,10 +560,11 @@ async def split_over_two_copies(stage: Stage) -> None:
 async def _split_beside_lost_log(stage: Stage, child: ShardId, number: int) -> None:
     """Restart N1 so that the child loses its log and the parent resumes. Fail unless the child's copy outlasts the split."""
     node = stage.world.nodes[N1]
+    replica = node.core.replicas[child].replica
     await _lose_halted_log(stage, number, child)
     held, parent = node.core._held, node.core.replicas[FIRST]
     await until(lambda: parent.cache.interval[1] < HASH_SPACE)
-    if child not in held.lost and child not in held.aside:
+    if held.records[child].lost != replica and child not in held.aside:
         raise Violation("losses", f"a split on {N1} has overwritten the only copy of shard {child}")
     await stage.housekeep()
 
