@@ -78,10 +78,16 @@ class Survivors:
         refused = self._readable_refusals()
         return tuple([each for shard in sorted(self._held.aside) for each in self._copies(shard, refused)[1:]])
 
+    def copies(self, shard: ShardId) -> list[SurvivingReplica]:
+        """Describe this node's copies of one shard, best first. Raises StaleConfiguration while one is about to be opened."""
+        return self._copies(shard, [])
+
     def salvages(self) -> dict[ShardId, Salvage]:
-        """Return the copies in `surveyed` that are stopped and can be revived."""
+        """Return the best stopped copy of each shard, if it can be revived. A running replica may be better."""
         best = {
-            shard: self._aside.salvage(shard) if self.prefers_aside(shard) else self._lost_logs.salvage(shard)
+            shard: self._aside.salvage(shard)
+            if shard in self._replicas or self.prefers_aside(shard)
+            else self._lost_logs.salvage(shard)
             for shard in self._held.records
         }
         return {shard: each for shard, each in best.items() if isinstance(each, Salvage)}
@@ -97,7 +103,7 @@ class Survivors:
         for shard, record in self._held.records.items():
             if not sources.concern(shard, record.shard.start, self._widest_end(record)):
                 continue
-            for replica in self._copies(shard, []):
+            for replica in self.copies(shard):
                 copy = StoredCopy(self._node, record.shard.start, replica)
                 for each in sources.losing(copy):
                     what = "entries" if copy.exceeds(each) else "history rows"
