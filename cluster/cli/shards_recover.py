@@ -157,7 +157,7 @@ def _check_nothing_given_up(plan: RecoveryPlan, *, offer: bool) -> None:
 
     offer: whether to suggest the archive, which was not read.
     """
-    forfeits = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.forfeited]
+    forfeits = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.needs_give_up]
     archive = ["add --archive STORE"] if offer else []
     if plan.dead:
         steps = ["start one of the nodes that hold it", *archive, "add --give-up, and its documents are lost"]

@@ -178,6 +178,11 @@ class ShardRecovery:
         return has_less or not set(self.forfeited) <= set(agreed.forfeited)
 
     @property
+    def needs_give_up(self) -> bool:
+        """Whether the operator must agree to give up a copy that has more data than the source."""
+        return bool(self.forfeited)
+
+    @property
     def needs_loading(self) -> bool:
         """Whether the source node must first be loaded with state or entries."""
         return self.archived is not None or self.origin in (Origin.RESERVE, Origin.NOTHING)

@@ -27,6 +27,7 @@ line_episodes.py       episodes in which nodes are lost while a timeline is only
 overlap_episodes.py    episodes in which the archived histories of two shards cover the same hashes
 plan_episodes.py       episodes in which a recovery or restore is planned from incomplete information
 range_episodes.py      episodes in which a recovery has two copies of a hash range
+rerun_episodes.py      episodes in which a recovery depends on an earlier run's plan or record
 split_episodes.py      episodes in which the archive is missing one side of a split
 survivor_episodes.py   episodes in which a surviving replica has data that it cannot serve
 stage.py               the actions from which episodes are written

@@ -22,6 +22,7 @@ from chaos.sim.disasters import (
     overlap_episodes,
     plan_episodes,
     range_episodes,
+    rerun_episodes,
     split_episodes,
     survivor_episodes,
     upgrade_episodes,
@@ -745,6 +746,10 @@ _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True, extra_m
 _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_after_erasure)
 _episode(nodes=5, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.state_before_erasure)
 _episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=25_000.0)(overlap_episodes.unrecorded_shard_id)
+_episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(rerun_episodes.child_behind_halt)
+_episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(rerun_episodes.rerun_without_archive)
+_episode(quiet=True, extra_ms=10_000.0)(rerun_episodes.shard_id_without_lost_node)
+_episode(quiet=True, extra_ms=10_000.0)(rerun_episodes.shard_id_at_repeated_fork)
 _episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(
     upgrade_episodes.isolation_at_repeated_fork
 )

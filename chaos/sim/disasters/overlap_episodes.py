@@ -523,6 +523,8 @@ async def child_unknown_to_survivor(stage: Stage) -> None:
     if child not in [each.shard for each in plan.shards]:
         if not any(f"entries of shard {child}" in each.caution for each in plan.shards):
             raise Violation("losses", f"a recovery silently omits the archived commands of shard {child}")
+        if not any(each.needs_give_up for each in plan.shards):
+            raise Violation("losses", f"a recovery omits the archived commands of shard {child} without --give-up")
         if not ArchiveSource(world.stores.archive_of(world.machines.cluster), {PARENT: 0}).lost_erasures(plan):
             raise Violation("archives", f"a recovery brings back the erased history of {LAST_KEY} without a warning")
         world.journals.agreed((MIDDLE, HASH_SPACE), (0, shared))  # the simulated operator reads no warnings

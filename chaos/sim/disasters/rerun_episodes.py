@@ -1,0 +1,110 @@
+"""Episodes in which a recovery depends on what an earlier run has planned or recorded. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
+from chaos.sim.disasters.strikes import until
+from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.storage import keys
+from cluster.storage.engine import Family
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
+
+
+async def child_behind_halt(stage: Stage) -> None:
+    """The survivor has halted before a split in its log. Only the archive has the child's commands."""
+    await elect_and_archive(stage, system=N2)
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(PARENT, [N1])
+    child = await stage.split(PARENT, MIDDLE)
+    await base_of(stage, child)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.ship()
+    stage.destroy(N2, N3)
+    for _ in range(2):
+        if await stage.try_recovery(N2, N3) is None and child not in stage.world.nodes[N1].core.replicas:
+            raise Violation("repairs", f"a recovery reports success without having loaded shard {child}")
+    stage.remove_cause(number)
+    stage.restart(N1)
+
+
+async def rerun_without_archive(stage: Stage) -> None:
+    """A recovery is interrupted before it loads a child that only the archive knows. It is repeated without `--archive`."""
+    await elect_and_archive(stage, system=N3)
+    stage.partition(N1)
+    stage.stall_uploads(N1, N2, N3)
+    await stage.elect(PARENT, N3)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.elect(child, N2)
+    stage.resume_uploads(N1, N2)
+    await base_of(stage, child)
+    await stage.write(stage.keys_in(child))
+    await stage.ship()
+    stage.destroy(N2, N3)
+    await stage.interrupt_recovery(SYSTEM_SHARD, N2, N3)
+    stage.restart(N1)
+    await stage.leader(SYSTEM_SHARD)
+    if not (await stage.dry_run(N2, N3, only=frozenset())).lowered:
+        raise Violation("losses", f"a rerun loses the commands of shard {child} without --accept-less")
+    if (await stage.dry_run(N2, N3, only=frozenset(), archive=True)).lowered:
+        raise Violation("repairs", "a rerun needs --accept-less for the same plan")
+    await stage.try_recovery(N2, N3)
+
+
+async def shard_id_without_lost_node(stage: Stage) -> None:
+    """Shard 0 is recovered without `--lost`, and a split follows. The survivors of the next recovery know of neither."""
+    world, node = stage.world, stage.world.nodes[N3]
+    await _leave_one_voter(stage)
+    for name in (N1, N2):
+        stage.partition(name)
+        stage.ignore_metadata(name)
+        stage.ignore_invitations(name, SYSTEM_SHARD)
+    await stage.traffic.retry_upgrades()  # so that N3 has the longest log
+    node.kill(1.0)
+    vote = keys.shard_meta(SYSTEM_SHARD, keys.SHARD_HARD_STATE)
+    node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), [vote])
+    stage.end_partitions()
+    node.restart()
+    await stage.housekeep()
+    if error := await stage.try_recovery(only=[SYSTEM_SHARD]):
+        raise Violation("repairs", f"the only voter of shard 0 cannot be recovered: {error.message}")
+    await stage.demote_followers(PARENT)  # the placement controller has promoted them
+    for name in (N1, N2):
+        stage.partition(name)
+    await stage.split(PARENT, MIDDLE)
+    stage.destroy(N3)
+    stage.restart(N1, N2)
+    await stage.housekeep()
+    await stage.try_recovery(N3)
+    await stage.split(PARENT, MIDDLE // 2)
+
+
+async def shard_id_at_repeated_fork(stage: Stage) -> None:
+    """Two recoveries of shard 0 fork at the same entry. The second survivor has the record of the first, but missed a split."""
+    await _leave_one_voter(stage)
+    for shard in (SYSTEM_SHARD, PARENT):
+        stage.ignore_invitations(N1, shard)
+    stage.destroy(N3)
+    await stage.try_recovery(N3)
+    await until(lambda: bool(stage.world.nodes[N1].core.metadata.current.recoveries))
+    stage.partition(N1)
+    await stage.split(PARENT, MIDDLE)
+    stage.destroy(N2)
+    await stage.try_recovery(N2, N3)
+    await stage.split(PARENT, MIDDLE // 2)
+    stage.restart(N1)
+
+
+async def _leave_one_voter(stage: Stage) -> None:
+    """Make N3 the only voter of both shards."""
+    for shard in (SYSTEM_SHARD, PARENT):
+        await stage.elect(shard, N3)
+        await stage.demote_followers(shard)
+    await stage.housekeep()  # both learners have received all entries
