@@ -28,6 +28,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from cluster.errors import (
+    ApplyHalted,
     InvalidRequest,
     LossIncomplete,
     NodeAlive,
@@ -42,7 +43,7 @@ from cluster.placement.recovery_omissions import name_omissions
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
 from cluster.placement.recovery_sources import IDS_SKIPPED, Sources
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, ShardStart, Survey
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, Continuation, ShardStart, Survey
 
 SHARD_IDS_SKIPPED = 100_000
 """The lost majority of the system shard may have allocated more shard IDs, so new ones start at a multiple of this."""
@@ -68,7 +69,8 @@ def plan_recovery(
 
     Raises UnknownNode, UnknownShard, NodeAlive or LossIncomplete for mistakes that the operator can correct. Raises
     QuorumStands if no shard needs recovery or a named one does not, NothingSurvives if a named shard or the system shard has no
-    source, and StaleConfiguration while a recovered shard has yet to split or to elect a leader.
+    source, and StaleConfiguration while a recovered shard has yet to split or to elect a leader. If nothing is left to
+    plan, raises any error of `_check_carried_out`.
     """
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
@@ -114,6 +116,9 @@ def plan_recovery(
         raise StaleConfiguration(f"shard {min(electing)} has not elected a leader yet")
     if plan.done:
         _check_split(sources, continued)
+        for agreed in dict.fromkeys(each for survey in survivors for each in survey.agreed):
+            if agreed.end and (not only or agreed.shard in only | continued):
+                _check_carried_out(sources, agreed)
     return plan if sources.ceilings is None else replace(plan, next_shard=next_shard, version=sources.ceilings.version + 1)
 
 
@@ -184,6 +189,25 @@ def _check_split(sources: Sources, continued: frozenset[ShardId]) -> None:
         for shard in sorted(continued):
             if any(each.splits and not each.halted_at for each in sources.replicas(shard).values()):
                 raise StaleConfiguration(f"shard {shard} has not applied its split yet")
+
+
+def _check_carried_out(sources: Sources, agreed: Continuation) -> None:
+    """Verify that a shard with a quorum has the entries that an accepted plan keeps of a range.
+
+    A range drops out of the plan as soon as such a shard covers it, even if that is a parent with a stale copy. Raises
+    ApplyHalted if that parent has halted, and otherwise StaleConfiguration.
+    """
+    copies = [each for each in sources.copies_at[agreed.start] if not each.replica.detached]
+    owners = [each for each in copies if sources.has_quorum(each.replica.shard)]
+    if any(each.reaches(agreed) for each in owners):
+        return
+    what = f"shard {agreed.shard} is not recovered up to entry {agreed.extent.index}"
+    if owners and all(each.replica.halted_at for each in owners):
+        raise ApplyHalted(
+            f"{what}, because shard {owners[0].replica.shard} has halted on {owners[0].node} before their split. Apply the "
+            "remedy for the halt that `moot status` prints, and then repeat this command"
+        )
+    raise StaleConfiguration(what)
 
 
 def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId], shard: ShardId) -> None:

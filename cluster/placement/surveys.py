@@ -212,6 +212,13 @@ class StoredCopy:
         # A descendant has all that its ancestor had of its range, unless a later recovery abandoned the descendant.
         return line_at(source.start, replica.line, replica.splits) > line
 
+    def reaches(self, source: Continuation) -> bool:
+        """Return whether this copy has all entries of a source whose first hash it covers, or has superseded them since."""
+        replica, planned = self.replica, source.extent
+        if self.start < source.log_start:  # an ancestor, which a later recovery may have chosen instead
+            return line_at(source.start, replica.line, replica.splits) > planned.line
+        return self.start > source.log_start or (replica.line, replica.extent.index) >= (planned.line, planned.index)
+
     def has_history_for(self, source: Continuation) -> bool:
         """Return whether this copy has command history that a source for an overlapping range is missing.
 

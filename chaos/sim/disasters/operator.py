@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
 from cluster.errors import (
+    ApplyHalted,
     ArchiveDamaged,
     ClusterError,
     ForeignArchive,
@@ -125,6 +126,8 @@ class DisasterOperator:
             return await self.recover(names, skip=skip)
         except QuorumStands:
             return False  # the shard was only electing its leader
+        except ApplyHalted:
+            return False  # the remedy for the halt comes first
         except ArchiveDamaged:
             if skip:
                 raise
