@@ -199,9 +199,9 @@ def recovery_keeps_epochs(patch: Patch) -> None:
 
 @mutant("new shard IDs ignore the bound that an earlier recovery recorded", from_seed(DISASTERS, 7867091), checker="meanings")
 def shard_id_block_reused(patch: Patch) -> None:
-    def next_block(sources: Sources, survivors: Any, fenced: frozenset[NodeId]) -> int:
+    def next_block(sources: Sources, survivors: Any, lost: frozenset[NodeId], begun: frozenset[NodeId]) -> int:
         highest = max([*sources.holders, *sources.starts, *sources._replicas, *sources.archived], default=0)
-        return max(highest // planner.SHARD_IDS_SKIPPED + 1, len(fenced)) * planner.SHARD_IDS_SKIPPED
+        return max(highest // planner.SHARD_IDS_SKIPPED + 1, len(lost | begun)) * planner.SHARD_IDS_SKIPPED
 
     patch.set(planner, "_next_block", next_block)
 

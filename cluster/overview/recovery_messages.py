@@ -51,6 +51,7 @@ def survey_of(answer: Any) -> Survey:
         _names(answer.peers),
         tuple([_continuation(each) for each in answer.agreed]),
         tuple([_replica(each) for each in answer.other_copies]),
+        answer.recorded_replica_id,
     )
 
 

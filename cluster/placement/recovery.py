@@ -47,6 +47,8 @@ from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, Contin
 
 SHARD_IDS_SKIPPED = 100_000
 """The lost majority of the system shard may have allocated more shard IDs, so new ones start at a multiple of this."""
+SHARD_IDS_SKIPPED_WITHIN = 1_000
+"""The number of shard IDs that a recovery skips within the current block if it fences no further node."""
 _LOWERED = "this plan keeps less than the plan of the interrupted run"
 
 
@@ -85,7 +87,7 @@ def plan_recovery(
             raise QuorumStands(f"shard {shard} has a majority of its voters: {', '.join(sources.replicas(shard))}", shard=shard)
     system, unrecorded = _plan_system(sources, survivors, only)
     skips_ids = bool(system or unrecorded) and sources.ceilings is not None
-    next_shard = _next_block(sources, survivors, lost | begun) if skips_ids else 0
+    next_shard = _next_block(sources, survivors, lost, begun) if skips_ids else 0
     ranged = plan_ranges(sources, ShardId(next_shard or sources.next_shard), only and only | continued, adopts=True)
     if system or ranged or unrecorded:
         _check_all_answer(survivors, lost, begun, ranged[0].shard if ranged else SYSTEM_SHARD)
@@ -134,23 +136,27 @@ def plan_without_survivors(starts: Mapping[ShardId, int], archived: Sequence[Arc
     return plan_ranges(sources, sources.next_shard, frozenset(), adopts=False)
 
 
-def _next_block(sources: Sources, survivors: Sequence[Survey], fenced: frozenset[NodeId]) -> int:
+def _next_block(sources: Sources, survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId]) -> int:
     """Return the first shard ID after a recovery of the system shard.
 
-    The survivors may have missed the record of an earlier recovery, but each recovery fences at least one more node. Skipping
-    one block for each fenced node whose removal is not recorded therefore passes the blocks of all such recoveries.
-    The exception is a recovery that names no lost node, whose block can be chosen again.
+    The survivors may have missed the record of an earlier recovery, but a recovery starts a new block only if it fences another
+    node. Skipping one block for each fenced node whose removal is not recorded therefore passes the blocks of all such
+    recoveries. Any other recovery has surveyed every member, and so knows the IDs in use.
 
     The count starts at the survivors' metadata. An ID that only a replica or the archive shows may stem from one of those
     recoveries. Counting from there would choose a block that a later recovery without that evidence could choose again.
     """
-    unrecorded = fenced.difference(*[survey.removed for survey in survivors])
+    unrecorded = (lost | begun).difference(*[survey.removed for survey in survivors])
     recorded = max([sources.ceilings.next_shard if sources.ceilings else 0, *sources.reported])
     # An earlier round may have loaded shards with IDs from this recovery's own block.
     unmapped = set(sources.held).difference(sources.reported, sources.archived)
     own = [shard for shard in unmapped if all(each.loaded for each in sources.replicas(shard).values())]
-    block = max(recorded // SHARD_IDS_SKIPPED + len(unrecorded), sources.next_shard_without(own) // SHARD_IDS_SKIPPED + 1)
-    return max(block * SHARD_IDS_SKIPPED, sources.next_shard)
+    block, unused = recorded // SHARD_IDS_SKIPPED + len(unrecorded), sources.next_shard_without(own)
+    if lost.isdisjoint(unrecorded):
+        first = max(block * SHARD_IDS_SKIPPED, unused) + SHARD_IDS_SKIPPED_WITHIN
+    else:
+        first = max(block, unused // SHARD_IDS_SKIPPED + 1) * SHARD_IDS_SKIPPED
+    return max(first, sources.next_shard)
 
 
 def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tuple[ShardId, ...]:
@@ -167,9 +173,9 @@ def _plan_system(
     replicas = sources.replicas(SYSTEM_SHARD)
     if sources.has_quorum(SYSTEM_SHARD):
         source, newest = max(replicas.items(), key=lambda each: each[1].newness)
-        if any(survey.recorded == newest.recovered for survey in survivors) or not newest.recovered:
-            return (), None
         ends, replica = LogIndex(newest.recovered - 1), ReplicaId(newest.highest // IDS_SKIPPED * IDS_SKIPPED)
+        if not newest.recovered or any(survey.has_recorded(newest.recovered, replica) for survey in survivors):
+            return (), None
         return (), ShardRecovery(SYSTEM_SHARD, source, replica, newest.term, newest.last_term, ends, ends, (), ())
     if (only and SYSTEM_SHARD not in only) or not (replicas or SYSTEM_SHARD in sources.holders):
         return (), None

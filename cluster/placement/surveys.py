@@ -300,6 +300,7 @@ class Survey:
     agreed: for each shard, the last recovery plan that this node has accepted since it last fenced a node.
     other_copies: for each shard of which it has both a replica and a reserve, the worse of the two copies. The better one is in
     `replicas`.
+    recorded_replica: the replica ID that the recovery at `recorded` assigned. 0 before release 0.4.
     """
 
     node: NodeId
@@ -316,6 +317,14 @@ class Survey:
     peers: frozenset[NodeId] = frozenset()
     agreed: tuple[Continuation, ...] = ()
     other_copies: tuple[SurvivingReplica, ...] = ()
+    recorded_replica: int = 0
+
+    def has_recorded(self, fork: LogIndex, replica: ReplicaId) -> bool:
+        """Return whether the node has the record of a recovery of the system shard.
+
+        An earlier recovery may have forked at the same index, but has assigned a lower replica ID.
+        """
+        return self.recorded == fork and not 0 < self.recorded_replica < replica
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,3 +51,9 @@ def recorded_system_fork(recoveries: Iterable[Recovery]) -> LogIndex:
     """Return the fork point of the system shard's last recorded recovery, or 0 if there is none."""
     forks = [row.last_index + 1 for each in recoveries for row in each.shards if row.shard == SYSTEM_SHARD]
     return LogIndex(forks[-1] if forks else 0)
+
+
+def recorded_system_replica(recoveries: Iterable[Recovery]) -> ReplicaId:
+    """Return the replica ID that the system shard's last recorded recovery assigned, or 0 if there is none."""
+    replicas = [row.replica for each in recoveries for row in each.shards if row.shard == SYSTEM_SHARD]
+    return ReplicaId(replicas[-1] if replicas else 0)

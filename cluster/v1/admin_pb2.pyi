@@ -6091,6 +6091,7 @@ class SurveyReplicasResponse(_message.Message):
     EVIDENCE_FIELD_NUMBER: _builtins.int
     AGREED_FIELD_NUMBER: _builtins.int
     OTHER_COPIES_FIELD_NUMBER: _builtins.int
+    RECORDED_REPLICA_ID_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that served the request."""
     shard_map_version: _builtins.int
@@ -6098,6 +6099,10 @@ class SurveyReplicasResponse(_message.Message):
     recorded: _builtins.int
     """The log index at which the system shard was last recovered, according to the cluster metadata, or 0 if it was never
     recovered.
+    """
+    recorded_replica_id: _builtins.int
+    """The replica ID that the recovery at `recorded` assigned. It distinguishes recoveries at the same index.
+    0 before release 0.4.
     """
     @_builtins.property
     def heard(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -6174,10 +6179,11 @@ class SurveyReplicasResponse(_message.Message):
         evidence: Global___ArchiveEvidence | None = ...,
         agreed: _abc.Iterable[Global___Continuation] | None = ...,
         other_copies: _abc.Iterable[Global___SurvivingReplica] | None = ...,
+        recorded_replica_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings", "evidence", b"evidence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "other_copies", b"other_copies", "peers", b"peers", "recorded", b"recorded", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "other_copies", b"other_copies", "peers", b"peers", "recorded", b"recorded", "recorded_replica_id", b"recorded_replica_id", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

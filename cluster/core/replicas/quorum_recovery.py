@@ -53,7 +53,7 @@ from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage, Unsalvageable
 from cluster.shardmap.map import Split
-from cluster.shardmap.recoveries import recorded_system_fork
+from cluster.shardmap.recoveries import recorded_system_fork, recorded_system_replica
 
 NOBODY = ReplicaId(0)
 
@@ -137,6 +137,7 @@ class QuorumRecovery:
             frozenset(self._peers),
             tuple(self._agreed.values()),
             self._survivors.other_copies(),
+            recorded_system_replica(decided.recoveries),
         )
 
     def verify(self, shard: ShardId, after: bytes, now_ms: float) -> bytes:

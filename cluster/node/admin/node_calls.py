@@ -94,6 +94,7 @@ ADDED: Final = {
         "replicas.reserve": 3,
         "replicas.log_unreadable": 3,
         "other_copies": 3,
+        "recorded_replica_id": 3,
         "codes": 3,
     },
 }

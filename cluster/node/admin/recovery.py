@@ -42,6 +42,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "shard_map_version": survey.map_version,
         "shards": [{"shard_id": shard, "node_ids": nodes} for shard, nodes in survey.holders.items()],
         "recorded": survey.recorded,
+        "recorded_replica_id": survey.recorded_replica,
         "starts": [{"shard_id": each.shard, "start": each.start, "reported": each.reported} for each in survey.starts],
         "ceilings": {
             "replica_id": ceilings.replica,
