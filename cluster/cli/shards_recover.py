@@ -234,6 +234,7 @@ def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
                 "voters_before": list(each.voters),
                 "rebuilt": list(each.rebuilt),
                 "forfeited": list(each.forfeited),
+                "abandoned": list(each.abandoned),
                 "kept_index": each.kept[1],
                 "caution": each.caution or None,
                 "archive_index": None if each.archived is None else each.archived.last_index,

@@ -95,6 +95,7 @@ def _warned(order: ShardRecovery, copy: _Copy) -> ShardRecovery:
     if copy.node in order.forfeited:
         return order
     if copy.shard != order.shard:
-        return order.warned(f"{place} has entries of shard {copy.shard} in this range, up to {copy.last}: they are lost")
+        caution = f"{place} has entries of shard {copy.shard} in this range, up to {copy.last}: they are lost"
+        return order.warned(caution) if copy.node else order.abandoning(copy.shard, caution)
     has = f"{place} has entries up to {copy.last}"
     return order if f"{has}," in order.caution else order.warned(f"{has}, but they cannot be used")

@@ -70,6 +70,7 @@ class ShardRecovery:
     rebuilt: the other survivors, whose replicas are deleted and rebuilt.
     forfeited: the nodes whose copy cannot be used, although it has more data for this range than the source. `caution` names
     them.
+    abandoned: the other shards whose archived commands in this range are lost, or may be. `caution` names them.
     reserve_of: if the data comes from a reserve, the shard to which that reserve belongs.
     caution: a warning for the operator about this choice, or empty.
     start, end: the hash range with which the shard continues.
@@ -111,6 +112,7 @@ class ShardRecovery:
     forfeited: tuple[NodeId, ...] = ()
     reserve_of: ShardId | None = None
     history_gap: HistoryGap = NO_GAP
+    abandoned: tuple[ShardId, ...] = ()
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
@@ -180,7 +182,7 @@ class ShardRecovery:
     @property
     def needs_give_up(self) -> bool:
         """Whether the operator must agree to give up a copy that has more data than the source."""
-        return bool(self.forfeited)
+        return bool(self.forfeited or self.abandoned)
 
     @property
     def needs_loading(self) -> bool:
@@ -195,6 +197,10 @@ class ShardRecovery:
     def warned(self, caution: str) -> ShardRecovery:
         """Return a copy with an additional warning."""
         return replace(self, caution="; ".join(filter(None, [self.caution, caution])))
+
+    def abandoning(self, shard: ShardId, caution: str) -> ShardRecovery:
+        """Return a copy that gives up the archived commands of another shard, with this warning."""
+        return replace(self.warned(caution), abandoned=tuple(sorted({*self.abandoned, shard})))
 
 
 @dataclass(frozen=True, slots=True)

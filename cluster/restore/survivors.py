@@ -129,6 +129,7 @@ class ArchiveSource:
 
         The parent of such a shard is unknown, so the warning is added to every planned shard that is not in a later timeline.
         A shard that the plan revives after a recovery abandoned it gets a warning too, as does a range that may be stale.
+        Each of these warnings requires `--give-up`.
         """
         placed = self._known.union(each.shard for each in self.histories)
         shards = [self._name_unknown_children(each) for each in plan.shards]
@@ -138,11 +139,15 @@ class ArchiveSource:
                 caution = (
                     f"the archive has entries of shard {shard} up to {last}, which may belong to this range and will be lost"
                 )
-                shards = [each.warned(caution) if each.end and self._proven_line(each) <= number else each for each in shards]
+                shards = [
+                    each.abandoning(shard, caution) if each.end and self._proven_line(each) <= number else each
+                    for each in shards
+                ]
         successors = {history.shard: successor for history, successor in self._successors.items()}
         for place, order in enumerate(shards):
             if (later := successors.get(order.shard)) is not None and order.kept[0] < later.line:
-                shards[place] = order.warned(f"an earlier recovery gave this range to shard {later.shard}: {_LOST_SINCE}")
+                caution = f"an earlier recovery gave this range to shard {later.shard}: {_LOST_SINCE}"
+                shards[place] = order.abandoning(later.shard, caution)
         return replace(plan, shards=tuple(shards))
 
     def _name_unknown_children(self, order: ShardRecovery) -> ShardRecovery:
@@ -155,7 +160,7 @@ class ArchiveSource:
         for child in {each.shard: each for each in sorted(inside, key=lambda each: each.recency)}.values():
             if not has_taken_over(self.archive, self._pasts[source], child):
                 has = f"the archive has entries of shard {child.shard} in this range, up to {child.last_index}"
-                order = order.warned(f"{has}: they are lost")
+                order = order.abandoning(child.shard, f"{has}: they are lost")
         return order
 
     def _proven_line(self, order: ShardRecovery) -> int:

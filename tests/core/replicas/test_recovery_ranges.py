@@ -292,6 +292,7 @@ def test_the_plan_names_archived_entries_of_a_child_that_it_cannot_use() -> None
     test_restore.forget_bases(store, CHILD)
     _, parent = run_command(command(world, "n2", "n3", store=store).plan(), store.run).shards
     assert f"entries of shard {CHILD} up to {max(store.entries(CHILD))}" in parent.caution
+    assert parent.needs_give_up
 
 
 def test_the_last_check_names_a_history_that_the_planner_has_overlooked(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -300,3 +301,4 @@ def test_the_last_check_names_a_history_that_the_planner_has_overlooked(monkeypa
     _, parent = run_command(command(world, "n2", "n3", store=store).plan(), store.run).shards
     last = max(store.entries(CHILD))
     assert parent.caution == f"the archive has entries of shard {CHILD} in this range, up to {last}: they are lost"
+    assert parent.needs_give_up
