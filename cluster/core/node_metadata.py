@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.surveys import Continuation, Extent
+from cluster.placement.surveys import NO_GAP, NOWHERE, Continuation, Extent
 from cluster.raft.messages import Configuration
 from cluster.shard.messages.divergence import Divergence
 from cluster.shardmap.map import PLACES_SHARED_MAX, Placement, Shard, ShardMap
@@ -95,6 +95,7 @@ class Agreed(Struct, frozen=True, array_like=True):
     log_start: int
     extent: tuple[int, Term, LogIndex]
     forfeited: tuple[NodeId, ...]
+    history_deleted: LogIndex = NOWHERE
 
 
 def own_store(engine: Engine, entropy: Callable[[int], bytes]) -> bytes:
@@ -173,12 +174,18 @@ def agreed(engine: Engine) -> list[Continuation]:
         rows = [] if stored is None else msgspec.msgpack.decode(stored, type=list[Agreed])
     except msgspec.DecodeError as error:
         raise StorageDamaged(f"the plan of the last recovery cannot be read: {error}") from error
-    return [Continuation(row.shard, row.start, row.end, row.log_start, Extent(*row.extent), row.forfeited) for row in rows]
+    return [
+        Continuation(
+            row.shard, row.start, row.end, row.log_start, Extent(*row.extent), row.forfeited, NO_GAP, row.history_deleted
+        )
+        for row in rows
+    ]
 
 
 def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
     rows = [
-        Agreed(each.shard, each.start, each.end, each.log_start, astuple(each.extent), each.forfeited) for each in continuations
+        Agreed(each.shard, each.start, each.end, each.log_start, astuple(each.extent), each.forfeited, each.history_deleted)
+        for each in continuations
     ]
     _put(batch, _AGREED, msgspec.msgpack.encode(rows))
 

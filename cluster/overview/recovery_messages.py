@@ -58,9 +58,8 @@ def survey_of(answer: Any) -> Survey:
 def _continuation(each: Any) -> Continuation:
     extent = Extent(each.line, Term(each.last_term), LogIndex(each.last_index))
     forfeited = tuple(map(NodeId, each.forfeited))
-    return Continuation(
-        ShardId(each.shard_id), each.hash_begin, each.hash_end, each.log_begin, extent, forfeited, _history_gap(each)
-    )
+    hashes = each.hash_begin, each.hash_end, each.log_begin
+    return Continuation(ShardId(each.shard_id), *hashes, extent, forfeited, _history_gap(each), LogIndex(each.history_deleted))
 
 
 def _history_gap(each: Any) -> HistoryGap:
@@ -148,6 +147,7 @@ def continuation_fields(order: ShardRecovery) -> Fields:
         "forfeited": order.forfeited,
         "history_gap_after": order.history_gap[0],
         "history_gap_last": order.history_gap[1],
+        "history_deleted": order.history_deleted,
     }
 
 

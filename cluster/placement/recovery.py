@@ -43,7 +43,7 @@ from cluster.placement.recovery_omissions import name_omissions
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
 from cluster.placement.recovery_sources import IDS_SKIPPED, Sources
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, Continuation, ShardStart, Survey
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, Continuation, Continuations, ShardStart, Survey
 
 SHARD_IDS_SKIPPED = 100_000
 """The lost majority of the system shard may have allocated more shard IDs, so new ones start at a multiple of this."""
@@ -160,10 +160,21 @@ def _next_block(sources: Sources, survivors: Sequence[Survey], lost: frozenset[N
 
 
 def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tuple[ShardId, ...]:
-    """Return the shards for which this plan keeps less than the plan of an interrupted run."""
+    """Return the shards for which this plan keeps less than the plan of an interrupted run.
+
+    The plans are also compared by hash range, because this one may leave a child's range with its parent, or rename the child.
+    """
     orders = {each.shard: each for each in shards}
-    agreed = [each for survey in survivors for each in survey.agreed if each.shard in orders]
-    return tuple(sorted({each.shard for each in agreed if orders[each.shard].falls_short_of(each)}))
+    planned = Continuations([each.continuation for each in shards])
+    lowered: set[ShardId] = set()
+    for survey in survivors:
+        named = {each.shard for each in survey.agreed}
+        for agreed in survey.agreed:
+            # A child's own plan supersedes that of an ancestor from before the split.
+            overlapping = planned.overlapping(agreed.start, agreed.end)
+            heirs = [each.shard for each in overlapping if each.start <= agreed.start or each.shard not in named]
+            lowered.update(each for each in (agreed.shard, *heirs) if each in orders and orders[each].falls_short_of(agreed))
+    return tuple(sorted(lowered))
 
 
 def _plan_system(

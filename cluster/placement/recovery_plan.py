@@ -19,6 +19,7 @@ from cluster.placement.surveys import (
     LoggedSplit,
     Recency,
     ShardStart,
+    line_at,
 )
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shardmap.map import MapState, Placement
@@ -80,9 +81,8 @@ class ShardRecovery:
     ancestor, from which the recovered shard was split off.
     splits: the splits that the source has yet to apply.
     has_replica: whether any survivor has documents in this range.
-    halted_at, saved: see `SurvivingReplica`.
-    history_gap: see `SurvivingReplica`. If a base replaces a survivor, it is an empty gap at the base's last entry, where the
-    history begins. The nodes store it, so that a later run knows how much history the operator has agreed to delete.
+    halted_at, saved, history_gap: see `SurvivingReplica`.
+    history_deleted: the index up to which the survivors' command history is lost by loading a base or a reserve, or 0.
     """
 
     shard: ShardId
@@ -112,6 +112,7 @@ class ShardRecovery:
     forfeited: tuple[NodeId, ...] = ()
     reserve_of: ShardId | None = None
     history_gap: HistoryGap = NO_GAP
+    history_deleted: LogIndex = NOWHERE
     abandoned: tuple[ShardId, ...] = ()
 
     @property
@@ -157,7 +158,8 @@ class ShardRecovery:
     @property
     def continuation(self) -> Continuation:
         """The summary against which stored copies are checked."""
-        return Continuation(self.shard, self.start, self.end, self.log_start, self.extent, self.forfeited, self.history_gap)
+        hashes = self.start, self.end, self.log_start
+        return Continuation(self.shard, *hashes, self.extent, self.forfeited, self.history_gap, self.history_deleted)
 
     def keeps_less_than(self, other: ShardRecovery) -> bool:
         """Return whether another source for the same hashes may have an entry that this one does not."""
@@ -166,18 +168,19 @@ class ShardRecovery:
         return self.recency < other.recency or self.reach < other.reach or ends_in_older_term
 
     def deletes_history_of(self, other: ShardRecovery) -> bool:
-        """Return whether this replaces a survivor with a base, while another plan for the same hashes keeps its history."""
-        return self.origin is Origin.ARCHIVE and self.has_replica and other.origin in (Origin.SURVIVOR, Origin.PARENT)
+        """Return whether this deletes command history on a survivor that another plan for the same hashes keeps."""
+        replaces = self.origin is Origin.RESERVE or (self.origin is Origin.ARCHIVE and self.has_replica)
+        return (replaces and other.origin in (Origin.SURVIVOR, Origin.PARENT)) or self.history_deleted > other.history_deleted
 
     def falls_short_of(self, agreed: Continuation) -> bool:
-        """Return whether this keeps less than an earlier run's plan for the shard, or deletes a copy not named in that plan."""
-        if _history_start(self.history_gap) > _history_start(agreed.history_gap):
+        """Return whether this keeps less than an earlier run's plan for its hashes, or deletes a copy not named there."""
+        if self.history_deleted > agreed.history_deleted or not set(self.forfeited) <= set(agreed.forfeited):
             return True
         told = agreed.extent
-        if self.reach[:2] != (told.line, agreed.log_start):
-            return self.reach[:2] < (told.line, agreed.log_start)
-        has_less = self.extent.index < told.index or self.extent.term < told.term < UNKNOWN_TERM
-        return has_less or not set(self.forfeited) <= set(agreed.forfeited)
+        line = line_at(agreed.start, self.extent.line, self.splits) if self.log_start < agreed.log_start else self.extent.line
+        if (line, self.log_start) != (told.line, agreed.log_start):
+            return (line, self.log_start) < (told.line, agreed.log_start)
+        return self.extent.index < told.index or self.extent.term < told.term < UNKNOWN_TERM
 
     @property
     def needs_give_up(self) -> bool:
@@ -260,7 +263,7 @@ class RecoveryPlan:
                     f"{what}, and the confirmed plan did not include deleting that node's copy", shards=each.shard
                 )
             if any(each.deletes_history_of(told) for told in same + overlapping):
-                what = f"shard {each.shard} must now be loaded from the archive"
+                what = f"shard {each.shard} must now be loaded from the {each.origin}"
                 raise NothingSurvives(
                     f"{what}, and the confirmed plan did not include deleting its command history", shards=each.shard
                 )
@@ -324,9 +327,3 @@ class RecoveryPlan:
             for parent in [decided.shards[bisect_right(starts, each.start) - 1]]
             if parent.start < each.start < parent.end
         ]
-
-
-def _history_start(gap: HistoryGap) -> LogIndex:
-    """Return the index up to which a base deletes the survivors' command history, or 0 (`ShardRecovery.history_gap`)."""
-    after, last = gap
-    return after if after == last else NOWHERE

@@ -234,6 +234,7 @@ class Sources:
             self._from_replica(shard, copy.node, replica),
             origin=Origin.RESERVE,
             reserve_of=replica.shard,
+            history_deleted=replica.applied,
             start=start,
             log_start=copy.start,
             end=min([replica.end, *[each.at for each in replica.splits if each.at > start]]),
@@ -322,7 +323,7 @@ class Sources:
         nodes = ", ".join(sorted({node for node, replica in copies if not replica.loaded}))
         if not nodes:
             return order
-        order = replace(order, history_gap=(history.point, history.point))
+        order = replace(order, history_deleted=history.point)
         return order.warned(f"the command history on {nodes} is deleted: `moot doc log` will begin after entry {history.point}")
 
     def _caution(self, shard: ShardId, chosen: ArchivedHistory, others: Sequence[ArchivedHistory]) -> str:

@@ -52,6 +52,7 @@ class Continuation:
     extent: Extent
     forfeited: tuple[NodeId, ...]
     history_gap: HistoryGap = NO_GAP
+    history_deleted: LogIndex = NOWHERE
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,15 +243,15 @@ class Continuations:
 
     def concern(self, shard: ShardId, start: int, end: int) -> bool:
         """Return whether the plan has this shard, or a part of this hash range."""
-        return shard in self._by_id or bool(self._overlapping(start, end))
+        return shard in self._by_id or bool(self.overlapping(start, end))
 
-    def _overlapping(self, start: int, end: int) -> list[Continuation]:
+    def overlapping(self, start: int, end: int) -> list[Continuation]:
         return self._ranged[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
 
     def losing(self, copy: StoredCopy) -> Iterator[Continuation]:
         """Yield the sources that lack entries or history that a copy has, and do not name its node as forfeited."""
         own = self._by_id.get(copy.replica.shard)
-        overlapping = self._overlapping(copy.start, copy.replica.end)
+        overlapping = self.overlapping(copy.start, copy.replica.end)
         for each in overlapping if own is None or own in overlapping else [own, *overlapping]:
             if copy.node not in each.forfeited and (copy.exceeds(each) or copy.has_history_for(each)):
                 yield each

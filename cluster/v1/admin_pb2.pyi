@@ -6633,6 +6633,7 @@ class Continuation(_message.Message):
     FORFEITED_FIELD_NUMBER: _builtins.int
     HISTORY_GAP_AFTER_FIELD_NUMBER: _builtins.int
     HISTORY_GAP_LAST_FIELD_NUMBER: _builtins.int
+    HISTORY_DELETED_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard ID."""
     hash_begin: _builtins.int
@@ -6653,6 +6654,8 @@ class Continuation(_message.Message):
     """See `SurvivingReplica.history_gap_after`."""
     history_gap_last: _builtins.int
     """See `SurvivingReplica.history_gap_last`."""
+    history_deleted: _builtins.int
+    """The index up to which the plan deletes the command history of surviving replicas, or 0."""
     @_builtins.property
     def forfeited(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes whose replicas have more recent data than the chosen log. The operator has agreed to discard that data."""
@@ -6670,10 +6673,11 @@ class Continuation(_message.Message):
         forfeited: _abc.Iterable[_builtins.str] | None = ...,
         history_gap_after: _builtins.int = ...,
         history_gap_last: _builtins.int = ...,
+        history_deleted: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["forfeited", b"forfeited", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "history_gap_after", b"history_gap_after", "history_gap_last", b"history_gap_last", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "log_begin", b"log_begin", "shard_id", b"shard_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["forfeited", b"forfeited", "hash_begin", b"hash_begin", "hash_end", b"hash_end", "history_deleted", b"history_deleted", "history_gap_after", b"history_gap_after", "history_gap_last", b"history_gap_last", "last_index", b"last_index", "last_term", b"last_term", "line", b"line", "log_begin", b"log_begin", "shard_id", b"shard_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

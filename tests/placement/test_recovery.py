@@ -204,6 +204,21 @@ def test_a_recovery_is_not_done_while_a_child_that_the_map_has_lost_waits_for_it
     assert plan(splits=splits, halted_at=1).done  # waiting would not end the halt
 
 
+def test_a_rerun_in_a_later_timeline_may_not_give_up_another_copy() -> None:
+    agreed = lost_child([unsplit("a", 5)])
+    assert not replace(agreed, from_line=1).falls_short_of(agreed.continuation)
+    assert replace(agreed, from_line=1, forfeited=(NodeId("b"),)).falls_short_of(agreed.continuation)
+
+
+def test_a_reserve_keeps_less_command_history_than_a_parent_with_the_same_entries() -> None:
+    parent, copied = lost_child([unsplit("a", 5, applied=5)]), lost_child([*live_parent(), reserve("a", 5, applied=5)])
+    assert (parent.origin, copied.origin) == (Origin.PARENT, Origin.RESERVE)
+    assert copied.deletes_history_of(parent)
+    assert copied.falls_short_of(parent.continuation)
+    assert not copied.deletes_history_of(copied)
+    assert not copied.falls_short_of(copied.continuation)
+
+
 @pytest.mark.parametrize("second_is_recorded", [True, False])
 def test_nodes_that_joined_after_a_recovery_never_reuse_its_shard_ids(second_is_recorded):
     def recover(lost, fenced, removed, next_shard):

@@ -353,14 +353,17 @@ def _gap_row(gap: HistoryGap) -> Row:
 def _continuation_row(each: Continuation) -> Row:
     hashes = {"hash_begin": each.start, "hash_end": each.end, "log_begin": each.log_start}
     extent = {"line": each.extent.line, "last_term": each.extent.term, "last_index": each.extent.index}
-    return {"shard_id": each.shard, **hashes, **extent, "forfeited": each.forfeited, **_gap_row(each.history_gap)}
+    history = {**_gap_row(each.history_gap), "history_deleted": each.history_deleted}
+    return {"shard_id": each.shard, **hashes, **extent, "forfeited": each.forfeited, **history}
 
 
 def _continuation_of(row: Row) -> Continuation:
     extent = Extent(row["line"], Term(row["last_term"]), LogIndex(row["last_index"]))
     hashes = row["hash_begin"], row["hash_end"], row["log_begin"]
     gap = LogIndex(row["history_gap_after"]), LogIndex(row["history_gap_last"])
-    return Continuation(ShardId(row["shard_id"]), *hashes, extent, tuple(row["forfeited"]), gap)
+    return Continuation(
+        ShardId(row["shard_id"]), *hashes, extent, tuple(row["forfeited"]), gap, LogIndex(row["history_deleted"])
+    )
 
 
 def _recovery_of(row: Row) -> ShardRecovery:
