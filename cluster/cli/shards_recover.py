@@ -157,7 +157,7 @@ def _check_nothing_given_up(plan: RecoveryPlan, *, offer: bool) -> None:
 
     offer: whether to suggest the archive, which was not read.
     """
-    forfeits = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.forfeited]
+    forfeits = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.needs_give_up]
     archive = ["add --archive STORE"] if offer else []
     if plan.dead:
         steps = ["start one of the nodes that hold it", *archive, "add --give-up, and its documents are lost"]
@@ -234,6 +234,7 @@ def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
                 "voters_before": list(each.voters),
                 "rebuilt": list(each.rebuilt),
                 "forfeited": list(each.forfeited),
+                "abandoned": list(each.abandoned),
                 "kept_index": each.kept[1],
                 "caution": each.caution or None,
                 "archive_index": None if each.archived is None else each.archived.last_index,

@@ -28,6 +28,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from cluster.errors import (
+    ApplyHalted,
     InvalidRequest,
     LossIncomplete,
     NodeAlive,
@@ -42,10 +43,12 @@ from cluster.placement.recovery_omissions import name_omissions
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
 from cluster.placement.recovery_sources import IDS_SKIPPED, Sources
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, ShardStart, Survey
+from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, Continuation, Continuations, ShardStart, Survey
 
 SHARD_IDS_SKIPPED = 100_000
 """The lost majority of the system shard may have allocated more shard IDs, so new ones start at a multiple of this."""
+SHARD_IDS_SKIPPED_WITHIN = 1_000
+"""The number of shard IDs that a recovery skips within the current block if it fences no further node."""
 _LOWERED = "this plan keeps less than the plan of the interrupted run"
 
 
@@ -68,7 +71,8 @@ def plan_recovery(
 
     Raises UnknownNode, UnknownShard, NodeAlive or LossIncomplete for mistakes that the operator can correct. Raises
     QuorumStands if no shard needs recovery or a named one does not, NothingSurvives if a named shard or the system shard has no
-    source, and StaleConfiguration while a recovered shard has yet to split or to elect a leader.
+    source, and StaleConfiguration while a recovered shard has yet to split or to elect a leader. If nothing is left to
+    plan, raises any error of `_check_carried_out`.
     """
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
@@ -83,7 +87,7 @@ def plan_recovery(
             raise QuorumStands(f"shard {shard} has a majority of its voters: {', '.join(sources.replicas(shard))}", shard=shard)
     system, unrecorded = _plan_system(sources, survivors, only)
     skips_ids = bool(system or unrecorded) and sources.ceilings is not None
-    next_shard = _next_block(sources, survivors, lost | begun) if skips_ids else 0
+    next_shard = _next_block(sources, survivors, lost, begun) if skips_ids else 0
     ranged = plan_ranges(sources, ShardId(next_shard or sources.next_shard), only and only | continued, adopts=True)
     if system or ranged or unrecorded:
         _check_all_answer(survivors, lost, begun, ranged[0].shard if ranged else SYSTEM_SHARD)
@@ -114,6 +118,9 @@ def plan_recovery(
         raise StaleConfiguration(f"shard {min(electing)} has not elected a leader yet")
     if plan.done:
         _check_split(sources, continued)
+        for agreed in dict.fromkeys(each for survey in survivors for each in survey.agreed):
+            if agreed.end and (not only or agreed.shard in only | continued):
+                _check_carried_out(sources, agreed)
     return plan if sources.ceilings is None else replace(plan, next_shard=next_shard, version=sources.ceilings.version + 1)
 
 
@@ -129,30 +136,45 @@ def plan_without_survivors(starts: Mapping[ShardId, int], archived: Sequence[Arc
     return plan_ranges(sources, sources.next_shard, frozenset(), adopts=False)
 
 
-def _next_block(sources: Sources, survivors: Sequence[Survey], fenced: frozenset[NodeId]) -> int:
+def _next_block(sources: Sources, survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId]) -> int:
     """Return the first shard ID after a recovery of the system shard.
 
-    The survivors may have missed the record of an earlier recovery, but each recovery fences at least one more node. Skipping
-    one block for each fenced node whose removal is not recorded therefore passes the blocks of all such recoveries.
-    The exception is a recovery that names no lost node, whose block can be chosen again.
+    The survivors may have missed the record of an earlier recovery, but a recovery starts a new block only if it fences another
+    node. Skipping one block for each fenced node whose removal is not recorded therefore passes the blocks of all such
+    recoveries. Any other recovery has surveyed every member, and so knows the IDs in use.
 
     The count starts at the survivors' metadata. An ID that only a replica or the archive shows may stem from one of those
     recoveries. Counting from there would choose a block that a later recovery without that evidence could choose again.
     """
-    unrecorded = fenced.difference(*[survey.removed for survey in survivors])
+    unrecorded = (lost | begun).difference(*[survey.removed for survey in survivors])
     recorded = max([sources.ceilings.next_shard if sources.ceilings else 0, *sources.reported])
     # An earlier round may have loaded shards with IDs from this recovery's own block.
     unmapped = set(sources.held).difference(sources.reported, sources.archived)
     own = [shard for shard in unmapped if all(each.loaded for each in sources.replicas(shard).values())]
-    block = max(recorded // SHARD_IDS_SKIPPED + len(unrecorded), sources.next_shard_without(own) // SHARD_IDS_SKIPPED + 1)
-    return max(block * SHARD_IDS_SKIPPED, sources.next_shard)
+    block, unused = recorded // SHARD_IDS_SKIPPED + len(unrecorded), sources.next_shard_without(own)
+    if lost.isdisjoint(unrecorded):
+        first = max(block * SHARD_IDS_SKIPPED, unused) + SHARD_IDS_SKIPPED_WITHIN
+    else:
+        first = max(block, unused // SHARD_IDS_SKIPPED + 1) * SHARD_IDS_SKIPPED
+    return max(first, sources.next_shard)
 
 
 def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tuple[ShardId, ...]:
-    """Return the shards for which this plan keeps less than the plan of an interrupted run."""
+    """Return the shards for which this plan keeps less than the plan of an interrupted run.
+
+    The plans are also compared by hash range, because this one may leave a child's range with its parent, or rename the child.
+    """
     orders = {each.shard: each for each in shards}
-    agreed = [each for survey in survivors for each in survey.agreed if each.shard in orders]
-    return tuple(sorted({each.shard for each in agreed if orders[each.shard].falls_short_of(each)}))
+    planned = Continuations([each.continuation for each in shards])
+    lowered: set[ShardId] = set()
+    for survey in survivors:
+        named = {each.shard for each in survey.agreed}
+        for agreed in survey.agreed:
+            # A child's own plan supersedes that of an ancestor from before the split.
+            overlapping = planned.overlapping(agreed.start, agreed.end)
+            heirs = [each.shard for each in overlapping if each.start <= agreed.start or each.shard not in named]
+            lowered.update(each for each in (agreed.shard, *heirs) if each in orders and orders[each].falls_short_of(agreed))
+    return tuple(sorted(lowered))
 
 
 def _plan_system(
@@ -162,9 +184,9 @@ def _plan_system(
     replicas = sources.replicas(SYSTEM_SHARD)
     if sources.has_quorum(SYSTEM_SHARD):
         source, newest = max(replicas.items(), key=lambda each: each[1].newness)
-        if any(survey.recorded == newest.recovered for survey in survivors) or not newest.recovered:
-            return (), None
         ends, replica = LogIndex(newest.recovered - 1), ReplicaId(newest.highest // IDS_SKIPPED * IDS_SKIPPED)
+        if not newest.recovered or any(survey.has_recorded(newest.recovered, replica) for survey in survivors):
+            return (), None
         return (), ShardRecovery(SYSTEM_SHARD, source, replica, newest.term, newest.last_term, ends, ends, (), ())
     if (only and SYSTEM_SHARD not in only) or not (replicas or SYSTEM_SHARD in sources.holders):
         return (), None
@@ -184,6 +206,25 @@ def _check_split(sources: Sources, continued: frozenset[ShardId]) -> None:
         for shard in sorted(continued):
             if any(each.splits and not each.halted_at for each in sources.replicas(shard).values()):
                 raise StaleConfiguration(f"shard {shard} has not applied its split yet")
+
+
+def _check_carried_out(sources: Sources, agreed: Continuation) -> None:
+    """Verify that a shard with a quorum has the entries that an accepted plan keeps of a range.
+
+    A range drops out of the plan as soon as such a shard covers it, even if that is a parent with a stale copy. Raises
+    ApplyHalted if that parent has halted, and otherwise StaleConfiguration.
+    """
+    copies = [each for each in sources.copies_at[agreed.start] if not each.replica.detached]
+    owners = [each for each in copies if sources.has_quorum(each.replica.shard)]
+    if any(each.reaches(agreed) for each in owners):
+        return
+    what = f"shard {agreed.shard} is not recovered up to entry {agreed.extent.index}"
+    if owners and all(each.replica.halted_at for each in owners):
+        raise ApplyHalted(
+            f"{what}, because shard {owners[0].replica.shard} has halted on {owners[0].node} before their split. Apply the "
+            "remedy for the halt that `moot status` prints, and then repeat this command"
+        )
+    raise StaleConfiguration(what)
 
 
 def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId], shard: ShardId) -> None:

@@ -52,6 +52,7 @@ class Continuation:
     extent: Extent
     forfeited: tuple[NodeId, ...]
     history_gap: HistoryGap = NO_GAP
+    history_deleted: LogIndex = NOWHERE
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,6 +213,13 @@ class StoredCopy:
         # A descendant has all that its ancestor had of its range, unless a later recovery abandoned the descendant.
         return line_at(source.start, replica.line, replica.splits) > line
 
+    def reaches(self, source: Continuation) -> bool:
+        """Return whether this copy has all entries of a source whose first hash it covers, or has superseded them since."""
+        replica, planned = self.replica, source.extent
+        if self.start < source.log_start:  # an ancestor, which a later recovery may have chosen instead
+            return line_at(source.start, replica.line, replica.splits) > planned.line
+        return self.start > source.log_start or (replica.line, replica.extent.index) >= (planned.line, planned.index)
+
     def has_history_for(self, source: Continuation) -> bool:
         """Return whether this copy has command history that a source for an overlapping range is missing.
 
@@ -235,15 +243,15 @@ class Continuations:
 
     def concern(self, shard: ShardId, start: int, end: int) -> bool:
         """Return whether the plan has this shard, or a part of this hash range."""
-        return shard in self._by_id or bool(self._overlapping(start, end))
+        return shard in self._by_id or bool(self.overlapping(start, end))
 
-    def _overlapping(self, start: int, end: int) -> list[Continuation]:
+    def overlapping(self, start: int, end: int) -> list[Continuation]:
         return self._ranged[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
 
     def losing(self, copy: StoredCopy) -> Iterator[Continuation]:
         """Yield the sources that lack entries or history that a copy has, and do not name its node as forfeited."""
         own = self._by_id.get(copy.replica.shard)
-        overlapping = self._overlapping(copy.start, copy.replica.end)
+        overlapping = self.overlapping(copy.start, copy.replica.end)
         for each in overlapping if own is None or own in overlapping else [own, *overlapping]:
             if copy.node not in each.forfeited and (copy.exceeds(each) or copy.has_history_for(each)):
                 yield each
@@ -293,6 +301,7 @@ class Survey:
     agreed: for each shard, the last recovery plan that this node has accepted since it last fenced a node.
     other_copies: for each shard of which it has both a replica and a reserve, the worse of the two copies. The better one is in
     `replicas`.
+    recorded_replica: the replica ID that the recovery at `recorded` assigned. 0 before release 0.4.
     """
 
     node: NodeId
@@ -309,6 +318,14 @@ class Survey:
     peers: frozenset[NodeId] = frozenset()
     agreed: tuple[Continuation, ...] = ()
     other_copies: tuple[SurvivingReplica, ...] = ()
+    recorded_replica: int = 0
+
+    def has_recorded(self, fork: LogIndex, replica: ReplicaId) -> bool:
+        """Return whether the node has the record of a recovery of the system shard.
+
+        An earlier recovery may have forked at the same index, but has assigned a lower replica ID.
+        """
+        return self.recorded == fork and not 0 < self.recorded_replica < replica
 
 
 @dataclass(frozen=True, slots=True)

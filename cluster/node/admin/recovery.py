@@ -42,6 +42,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "shard_map_version": survey.map_version,
         "shards": [{"shard_id": shard, "node_ids": nodes} for shard, nodes in survey.holders.items()],
         "recorded": survey.recorded,
+        "recorded_replica_id": survey.recorded_replica,
         "starts": [{"shard_id": each.shard, "start": each.start, "reported": each.reported} for each in survey.starts],
         "ceilings": {
             "replica_id": ceilings.replica,
@@ -352,14 +353,17 @@ def _gap_row(gap: HistoryGap) -> Row:
 def _continuation_row(each: Continuation) -> Row:
     hashes = {"hash_begin": each.start, "hash_end": each.end, "log_begin": each.log_start}
     extent = {"line": each.extent.line, "last_term": each.extent.term, "last_index": each.extent.index}
-    return {"shard_id": each.shard, **hashes, **extent, "forfeited": each.forfeited, **_gap_row(each.history_gap)}
+    history = {**_gap_row(each.history_gap), "history_deleted": each.history_deleted}
+    return {"shard_id": each.shard, **hashes, **extent, "forfeited": each.forfeited, **history}
 
 
 def _continuation_of(row: Row) -> Continuation:
     extent = Extent(row["line"], Term(row["last_term"]), LogIndex(row["last_index"]))
     hashes = row["hash_begin"], row["hash_end"], row["log_begin"]
     gap = LogIndex(row["history_gap_after"]), LogIndex(row["history_gap_last"])
-    return Continuation(ShardId(row["shard_id"]), *hashes, extent, tuple(row["forfeited"]), gap)
+    return Continuation(
+        ShardId(row["shard_id"]), *hashes, extent, tuple(row["forfeited"]), gap, LogIndex(row["history_deleted"])
+    )
 
 
 def _recovery_of(row: Row) -> ShardRecovery:
