@@ -22,6 +22,7 @@ from chaos.sim.disasters import (
     overlap_episodes,
     plan_episodes,
     range_episodes,
+    refill_episodes,
     split_episodes,
     survivor_episodes,
     upgrade_episodes,
@@ -414,6 +415,7 @@ _episode()(file_episodes.file_of_lost_log)
 _episode(archive=PROMPT)(file_episodes.file_after_loaded_base)
 _episode(archive=PROMPT, quiet=True)(file_episodes.file_with_stale_map)
 _episode(archive=PROMPT, quiet=True)(file_episodes.file_with_corrupt_index)
+_episode(archive=PROMPT, quiet=True, extra_ms=15_000.0)(file_episodes.file_with_corrupt_copy)
 
 
 @_episode(archive=PROMPT)
@@ -704,6 +706,8 @@ _episode(archive=PROMPT)(archive_episodes.archive_copied)
 _episode(archive=PROMPT, quiet=True)(archive_episodes.archive_used_again)
 _episode(archive=PROMPT)(archive_episodes.rollback_before_restart)
 _episode(archive=PROMPT)(archive_episodes.rollback_while_unreadable)
+_episode(archive=PROMPT, quiet=True)(refill_episodes.refill_during_upload)
+_episode(archive=PROMPT, quiet=True)(refill_episodes.refill_by_next_leader)
 _episode(archive=SLOW_BASES)(archive_episodes.base_ahead_of_log)
 _episode(archive=FREQUENT_BASES, quiet=True)(archive_episodes.time_after_unlogged_base)
 _episode(archive=FREQUENT_BASES, quiet=True)(base_episodes.rewind_during_base)

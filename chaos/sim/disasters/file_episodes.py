@@ -11,7 +11,8 @@ from chaos.sim import uploading
 from chaos.sim.disasters.archive_episodes import KEY, PICTURE, hang_picture
 from chaos.sim.disasters.strikes import LOOK_S, until
 from chaos.sim.world import SPACES
-from cluster.archive.names import FILES
+from cluster.archive.files import FileName
+from cluster.archive.names import DAY_MS, FILES, day_of
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import key_hash
@@ -118,6 +119,24 @@ async def file_with_corrupt_index(stage: Stage) -> None:
     put(intact)
     await until(lambda: _is_archived(stage))
     stage.resume_uploads(N2)
+
+
+async def file_with_corrupt_copy(stage: Stage) -> None:
+    """No node has a file, as after a restore. The archive has two copies, and the newer one is corrupt."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    nodes = world.machines.existing
+    await _name_file(stage)
+    await until(lambda: _is_archived(stage) and all(node.core.files.has(HASH) for node in nodes))
+    newer = f"{world.machines.cluster.hex()}/{FileName(HASH, 0, day_of(world.true_wall_ms + DAY_MS))}"
+    objects[newer] = b"damaged"
+    for node in nodes:
+        node.ask(lambda core, now_ms: core.files.found_damaged(HASH, core._turn.batch))
+    await stage.housekeep()
+    files = world.nodes[N1].core.files
+    await until(lambda: files.has(HASH) or HASH in files.gone)
+    if not files.has(HASH):
+        raise Violation("losses", "a large file counts as gone, although the archive has an intact copy")
+    del objects[newer]
 
 
 def _is_archived(stage: Stage) -> bool:

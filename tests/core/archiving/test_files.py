@@ -141,6 +141,23 @@ def test_a_late_answer_of_the_own_archive_is_not_taken_for_one_of_the_lost_clust
     assert has(node, hash)
 
 
+def test_each_piece_is_sought_in_every_archive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shipping, "PIECE_PARTS", 1)
+    _, store, client = archived()
+    hash, _ = hung(client)
+    store.run(1_000)
+    again = started_again(store)
+    shared, node = Shared(again, store), again.nodes[NodeId("n1")]
+    shared.repeated += (FILES,)
+    shared.run(3_000)
+    del shared.objects[names(shared, hash)[0]], store.objects[names(store, hash)[1]]
+    node.core.files.found_damaged(hash, node.core._turn.batch)
+    monkeypatch.setattr(shipping.FileShipper, "_next", lambda shipper: shipper._queue.clear())
+    shared.run(3_000)
+    assert has(node, hash)
+    assert not node.core.files.store.find(hash).archived, "its own archive lacks a piece"
+
+
 def test_a_file_that_no_node_has_comes_from_the_archive() -> None:
     world, store, client = archived()
     hash, data = hung(client)
