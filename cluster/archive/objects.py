@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from hashlib import blake2b
 from typing import Final, NamedTuple, Protocol, TypeVar
 
@@ -97,7 +98,7 @@ class Upload(NamedTuple):
 class Download(NamedTuple):
     """A request to read from the archive.
 
-    name: the object's name. A name that ends with a hyphen is a prefix, and selects the last matching object.
+    name: the object's name. A name that ends with a hyphen is a prefix, and selects the last intact object that matches.
     decode: converts the object's bytes into the result. It may run in a thread, and may raise ArchiveDamaged.
     cluster: the cluster whose archive to read, or None for the node's own.
     reader: if set, a function that reads several objects and returns the result. `name` then serves only as the ID of the
@@ -134,7 +135,10 @@ class Download(NamedTuple):
         if name.endswith("?"):
             return objects.has(name[:-1])
         if name.endswith("-"):
-            name = max(objects.names(name), default=name)
+            name, *later = list(objects.names(name)) or [name]
+            for copy in reversed(later):
+                with suppress(ArchiveDamaged):
+                    return self.decode(objects.read(copy))
         return self.decode(objects.read(name))
 
 

@@ -38,20 +38,23 @@ class _Fetch:
     The archive stores the file in pieces, each of which is one object and consists of several chunks.
 
     places: the clusters whose archives may have the file, in the order in which they are tried. None stands for this cluster.
+    misses: the number of archives that had no intact copy of the next piece.
+    archived: whether all pieces so far came from this cluster's archive.
     piece: the number of the next piece to download.
     number: the number of the next chunk to store.
     parts: the downloaded chunks that are not stored yet.
     until_ms: the deadline of the current request; infinite before the first request.
     """
 
-    __slots__ = ("hash", "number", "parts", "piece", "places", "receipt", "sha", "size", "until_ms")
+    __slots__ = ("archived", "hash", "misses", "number", "parts", "piece", "places", "receipt", "sha", "size", "until_ms")
 
     def __init__(self, hash: str, size: int, receipt: bytes, places: list[str | None]) -> None:
         self.hash = hash
         self.size = size
         self.receipt = receipt
         self.places = places
-        self.piece = self.number = 0
+        self.archived = True
+        self.misses = self.piece = self.number = 0
         self.parts: deque[bytes] = deque()
         self.sha = hashlib.sha256()
         self.until_ms = math.inf
@@ -133,6 +136,8 @@ class LostFiles:
         if isinstance(content, Piece) and _continues(fetch, content):
             fetch.parts.extend(content.parts)
             fetch.piece += 1
+            fetch.misses = 0
+            fetch.archived &= fetch.places[0] is None
         elif isinstance(content, Piece | ArchiveDamaged):
             self._ask_elsewhere(fetch, now_ms)
         else:
@@ -140,8 +145,9 @@ class LostFiles:
             self._again_ms = now_ms + RETRY_MS
 
     def _ask_elsewhere(self, fetch: _Fetch, now_ms: float) -> None:
-        del fetch.places[0]
-        if fetch.places:
+        fetch.places.append(fetch.places.pop(0))  # it may have the only copy of a later piece
+        fetch.misses += 1
+        if fetch.misses < len(fetch.places):
             self._ask(fetch, now_ms)
         else:
             self._end(fetch)
@@ -164,7 +170,7 @@ class LostFiles:
             self._ask(fetch, now_ms)
         elif fetch.sha.hexdigest() == fetch.hash:
             self._fetch, self._due_ms = None, self._bucket.ready_at_ms(now_ms)
-            file = StoredFile(fetch.receipt, fetch.size, archived=fetch.places[0] is None)
+            file = StoredFile(fetch.receipt, fetch.size, archived=fetch.archived)
             self._files.complete(fetch.hash, file, self._turn.batch)
         else:
             self._end(fetch)
