@@ -410,6 +410,11 @@ def gap_of_earlier_archive_ignored(patch: Patch) -> None:
     patch.set(Ownership, "ends_before_log", lambda *_: False)
 
 
+@mutant("a log object from before starting over counts as progress", _in("refill-during-upload"), checker="archives")
+def stale_log_object_counted(patch: Patch) -> None:
+    patch.set(archiving, "_skips_retained_entries", lambda *_: False)
+
+
 @mutant("files count as archived after a gap that a base covers", _in("file-in-covered-gap"), checker="archives")
 def files_of_covered_gap_trusted(patch: Patch) -> None:
     patch.set(archiving, "_follows_gap", lambda *_: False)

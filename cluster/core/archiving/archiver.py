@@ -44,7 +44,7 @@ from cluster.core.context import CoreContext
 from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.placement.recovery_sources import has_quorum
-from cluster.shard.archived import Archived, Backlog, LogHold, marked
+from cluster.shard.archived import Archived, Backlog, LogHold, first_to_ship, marked
 from cluster.shard.messages.ready import ArchivedItem
 from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
 from cluster.shard.model.files import Files
@@ -166,13 +166,17 @@ class Archiver:
         """
         before, has_files = hold.archived, self._may_have_files(replica)
         anew = Archived(before.line, marks=before.marks, archive=self.identity.id, files_checked=not has_files)
-        # If the log is truncated, entries that this archive has lost or missed cannot be shipped. They may include erasures.
-        if before.archive == self.identity.id:
-            gap = before.gap or replica.raft.snapshot.index > 0
-        else:
-            gap = self._ownership.ends_before_log(replica) if before.archive else before.gap
+        gap = self._leaves_gap(replica, before, anew.archive)
         self._note(replica, hold, replace(anew, refills=before.refills + 1, gap=gap), math.inf)
         self.files.look_again(replica.id)
+
+    def _leaves_gap(self, replica: ShardReplica, before: Archived, archive: bytes) -> bool:
+        """Whether a replica may have truncated entries that `archive` has lost or missed. They may include erasures."""
+        if before.archive == archive:
+            return before.gap or replica.raft.snapshot.index > 0
+        if not before.archive:
+            return before.gap
+        return archive == self.identity.id and self._ownership.ends_before_log(replica)
 
     def _may_have_files(self, replica: ShardReplica) -> bool:
         with suppress(StorageDamaged):
@@ -339,7 +343,12 @@ class Archiver:
                 continue
             if archived.archive not in (b"", self.identity.id):
                 self.identity.doubt(now_ms)
-            if archived.supersedes(replica.archive.archived):
+            before = replica.archive.archived
+            if archived.supersedes(before):
+                # This replica may lead next, and have less of the log than the leader that has just started over.
+                starts_over = archived.refills > before.refills and not (archived.through or archived.base)
+                if starts_over and self._leaves_gap(replica, before, archived.archive):
+                    archived = replace(archived, gap=True)
                 self._note(replica, replica.archive, archived, math.inf)
 
     def _is_led_by(self, node: NodeId, shard: ShardId) -> bool:
@@ -421,6 +430,9 @@ class Archiver:
             told.append(replica)
             before = replica.archive.archived
             if part.first > part.last and part.last <= before.through:  # the shard is idle
+                continue
+            if _skips_retained_entries(part, before, replica):
+                self.look_at(replica, now_ms)
                 continue
             was_cut = _follows_gap(part, before)
             self.gaps += was_cut and before.through > 0  # after a split or a refill, the log may start at any index
@@ -513,6 +525,11 @@ class Archiver:
 def _follows_gap(part: LogPart, archived: Archived) -> bool:
     """Whether entries just before `part` were not shipped, even if a base includes them or `part` is the shard's first."""
     return archived.through < part.first - 1
+
+
+def _skips_retained_entries(part: LogPart, archived: Archived, replica: ShardReplica) -> bool:
+    """Whether the log has unarchived entries before `part`, because the shard has started over since `part` was read."""
+    return part.first > first_to_ship(archived.through, replica.raft.snapshot.index, replica.raft.configuration)
 
 
 def _has_shipped(replica: ShardReplica) -> bool:
