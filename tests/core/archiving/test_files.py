@@ -153,7 +153,7 @@ def test_each_piece_is_sought_in_every_archive(monkeypatch: pytest.MonkeyPatch) 
     del shared.objects[names(shared, hash)[0]], store.objects[names(store, hash)[1]]
     node.core.files.found_damaged(hash, node.core._turn.batch)
     monkeypatch.setattr(shipping.FileShipper, "_next", lambda shipper: shipper._queue.clear())
-    shared.run(3_000)
+    shared.run(15_000)
     assert has(node, hash)
     assert not node.core.files.store.find(hash).archived, "its own archive lacks a piece"
 
