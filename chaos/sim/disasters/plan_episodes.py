@@ -242,11 +242,7 @@ async def damaged_log_shipped_again(stage: Stage) -> None:
         first = next(path for path in stage.archived_logs(N1) if path in newer)
         for path in newer.keys() - {first}:
             del objects[path]
-        archive = world.stores.archive_of(world.machines.cluster)
-        ((_, pieces),) = sound(archive.logs([first.partition("/")[2]]))
-        # An object that ends just before the damaged one looks like the end of a finished repair, which is a documented limit.
-        if all((part.shard, part.last) != (FIRST, last - 1) for part, _ in pieces):
-            _check_restores(archive, last)
+        _check_restores(world.stores.archive_of(world.machines.cluster), last)
     objects |= newer
     delattr(archiver._logs, "_call")
 
@@ -274,12 +270,17 @@ async def survivor_days_behind(stage: Stage) -> None:
     await stage.write()
     await stage.ship()
     stage.destroy(*[name for name in (N1, N2, N3) if name != survivor])
+    older = dict(world.stores.bucket.objects)
     world.nodes[survivor].wall_jump_ms -= 3 * DAY_MS
     await stage.try_recovery(*sorted(world.machines.destroyed))
     await stage.housekeep()
     await stage.write()
     await stage.ship()
-    _check_restores(world.stores.archive_of(world.machines.cluster), world.nodes[survivor].core.replicas[FIRST].applied)
+    objects, last = world.stores.bucket.objects, world.nodes[survivor].core.replicas[FIRST].applied
+    _check_restores(world.stores.archive_of(world.machines.cluster), last)
+    damaged = {path: objects[path][:-5] for path in stage.archived_logs(survivor) if path not in older}
+    with patch.dict(objects, older | damaged, clear=True):
+        _check_restores(world.stores.archive_of(world.machines.cluster), last)
     world.nodes[survivor].wall_jump_ms += 3 * DAY_MS
 
 
