@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 from base64 import b64encode
@@ -13,22 +14,29 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner, Result
 
+from cluster.archive.files import FileName, Piece, encode_piece
 from cluster.archive.logs import decode_log
+from cluster.archive.names import log_name
 from cluster.cli.app import app
 from cluster.cli.archive_place import ArchivePlace
 from cluster.cli.backup_plan import cut_fields, say_cut
 from cluster.cli.restore_target import claimed
-from cluster.errors import InvalidRequest, StorageFull, Unavailable
-from cluster.ids import ShardId
+from cluster.errors import ConfigurationInvalid, InvalidRequest, StorageFull, Unavailable
+from cluster.ids import NodeId, ShardId
+from cluster.node.membership.bootstrap import bootstrap
 from cluster.node.membership.cluster_file import load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
 from cluster.node.object_store import Created, ObjectStore
+from cluster.overview.words import moment
 from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive, Catalog, read_catalog
+from cluster.restore.dependencies import listed_files
 from cluster.restore.restore import Restore
 from cluster.security.archive_keys import ArchiveKeys
+from cluster.storage.files import PART_BYTES
 from tests.cli.scripted import ScriptedNode, typed
 from tests.core.archiving.store import Store, add, started
+from tests.node.membership.test_bootstrap import configured
 from tests.restore.test_consistency import Bank
 
 CLUSTER = "0123456789abcdef" * 2
@@ -174,8 +182,56 @@ def test_a_restore_with_json_warns_before_it_writes(archive: Path, tmp_path: Pat
     monkeypatch.setattr(ObjectStore, "create", create)
     shown = moot("restore", archive, tmp_path / "n1", "--skip-unreadable", "--json")
     assert not (tmp_path / "n1").exists()
-    for warning in ("is damaged", "loses any later commands"):
+    for warning in ("is damaged", "loses any later commands", "last command"):
         assert (warning in shown.stderr, warning in shown.stdout) == (True, False)
+
+
+def test_a_restore_warns_of_a_damaged_log_object_that_seems_harmless(archive: Path, tmp_path: Path) -> None:
+    logs = archive / CLUSTER / "log"
+    for node in {path.name.partition("-")[0] for path in logs.glob("*/*")}:
+        path = archive / CLUSTER / log_name(0, NodeId(node), 0, 1)
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(b"damaged")
+    shown = moot("restore", archive, tmp_path / "n1", "--dry-run")
+    assert (shown.exit_code, "any commands that only they hold are lost" in shown.output) == (0, True)
+
+
+def test_a_plan_shows_when_each_shard_ends(tmp_path: Path) -> None:
+    bank = Bank(cluster_id=bytes.fromhex(CLUSTER))
+    bank.open(bank.a, bank.b)
+    bank.store.run(2_000)
+    bank.pay(bank.b, bank.b)
+    bank.store.run(500)
+    shown = moot("restore", saved(bank.store, tmp_path / "archive"), tmp_path / "n1", "--json")
+    ends = {each["shard"]: each["last_ms"] for each in json.loads(shown.stdout)["plan"]}
+    assert ends[bank.shard_of(bank.a)] + 2_000 <= ends[bank.shard_of(bank.b)]
+    assert all(moment(ms, seconds=True) in shown.stderr for ms in ends.values())
+
+
+@pytest.mark.parametrize("missing", [None, 0, 1, 2])
+def test_a_listing_reveals_a_partly_uploaded_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, missing: int | None) -> None:
+    monkeypatch.setattr("cluster.core.archiving.files.PIECE_PARTS", 1)
+    store, files = ObjectStore(str(tmp_path), CLUSTER), {"a" * 64: 1, "b" * 64: PART_BYTES}
+    for hash, rest in files.items():
+        for number in {0, 1, 2} - {missing}:
+            piece = Piece(2 * PART_BYTES + rest, [bytes(rest if number == 2 else PART_BYTES)])
+            store.create(str(FileName(hash, number, "2026-01-01")), encode_piece(CLUSTER, hash, number, piece))
+    assert listed_files(Archive(store, CLUSTER)) == (set(files) if missing is None else set())
+
+
+def test_a_killed_restore_is_recognized(archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    killed = tmp_path / "killed"
+
+    def run(self: Restore, now_ms: int) -> Iterator[str]:
+        shutil.copytree(tmp_path / "n1", killed, ignore=shutil.ignore_patterns("store"))
+        yield "log/x"
+
+    monkeypatch.setattr(Restore, "run", run)
+    assert moot("restore", archive, tmp_path / "n1").exit_code == 0
+    with pytest.raises(ConfigurationInvalid, match="unfinished restore"):
+        asyncio.run(bootstrap(configured(killed)))
+    assert "unfinished restore" in moot("restore", archive, killed).output
+    assert "is not empty" in moot("restore", archive, tmp_path / "n1").output
 
 
 def test_all_commands_report_what_the_consistent_cut_leaves_out(tmp_path: Path) -> None:

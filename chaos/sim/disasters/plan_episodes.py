@@ -222,7 +222,7 @@ async def damaged_end_of_log(stage: Stage) -> None:
 
 
 async def damaged_log_shipped_again(stage: Stage) -> None:
-    """A leader finds its newest log object damaged, and starts over. A restore is planned after its first new object."""
+    """A leader finds its newest log object damaged, and starts over. A restore is planned after each new log object."""
     world, objects = stage.world, stage.world.stores.bucket.objects
     await stage.elect(SYSTEM_SHARD, N1)
     await stage.elect(FIRST, N1)
@@ -238,11 +238,12 @@ async def damaged_log_shipped_again(stage: Stage) -> None:
     older = set(objects)
     with patch.dict(objects, {damaged: objects[damaged][:-5]}):
         await until(lambda: stage.archived_logs(N1)[-1] not in older)
-        newer = {path: body for path, body in objects.items() if path not in older}
-        first = next(path for path in stage.archived_logs(N1) if path in newer)
-        for path in newer.keys() - {first}:
-            del objects[path]
-        _check_restores(world.stores.archive_of(world.machines.cluster), last)
+        await stage.ship()
+        logs = [path for path in stage.archived_logs(N1) if path not in older]
+        newer = {path: objects.pop(path) for path in list(objects) if path not in older}
+        for path in logs:
+            objects[path] = newer[path]
+            _check_restores(world.stores.archive_of(world.machines.cluster), last)
     objects |= newer
     delattr(archiver._logs, "_call")
 
