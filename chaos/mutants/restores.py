@@ -257,6 +257,16 @@ def repeated_entries_count_as_progress(patch: Patch) -> None:
     patch.set(unreadable, "_without_repeats", lambda line: unreadable._logs_from_forks([line]))
 
 
+@mutant("an unfinished repetition hides a damaged log object", _in("damaged-log-shipped-again"), checker="losses")
+def repetition_counts_as_finished(patch: Patch) -> None:
+    patch.set(unreadable, "_may_be_reshipping", lambda *arguments: False)
+
+
+@mutant("a restore trusts the date of a damaged log object", _in("survivor-days-behind"), checker="losses")
+def date_of_damaged_log_trusted(patch: Patch) -> None:
+    patch.set(catalog, "misdated_nodes", lambda *arguments: set())
+
+
 @mutant("a listed object that cannot be found counts as expired", _in("listed-log-missing"), checker="losses")
 def listed_log_counts_as_expired(patch: Patch) -> None:
     patch.set(catalog.Catalog, "check_vanished", lambda *arguments: None)

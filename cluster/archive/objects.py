@@ -70,6 +70,9 @@ class Objects(Protocol):
     def names(self, prefix: str) -> Iterable[str]:
         """Return the sorted names of all objects with this prefix."""
 
+    def sizes(self, prefix: str) -> dict[str, int]:
+        """Return the stored size of each object under a prefix that ends with a slash."""
+
     def read(self, name: str) -> bytes:
         """Return an object's bytes. Raises ObjectGone if it does not exist, and Unavailable if the store does not respond."""
 

@@ -15,7 +15,7 @@ import typer
 from rich.text import Text
 
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
-from cluster.cli.backup_plan import cut_fields, say_cut, say_shards, say_unarchived, shard_rows, warn
+from cluster.cli.backup_plan import cut_fields, say_cut, say_shards, say_unarchived, say_unreadable_logs, shard_rows, warn
 from cluster.cli.output import changing, command, err, if_json, out, progress, say, styled, table, wants_json
 from cluster.cli.reach import Cluster
 from cluster.cli.restore_target import check_empty, claimed
@@ -168,19 +168,27 @@ def restore(
             )
         except InvalidRequest as error:
             raise WrongUsage(error.message, next_step="pass a later time to --at") from None
-    row = _row(cluster, plan.catalog, plan) | {"directory": str(directory), "plan": shard_rows(plan), "dry_run": dry_run}
+    row = _row(cluster, plan.catalog, plan) | {
+        "directory": str(directory),
+        "plan": shard_rows(archive, plan),
+        "dry_run": dry_run,
+    }
     extent = f"{counted(row['shards'], 'shard')} up to {moment(row['newest_ms'], seconds=True)} UTC"
     row["files_unarchived"] = plan.catalog.files_unarchived
     if dry_run:
         _say_wrong(row)
         say_unarchived(plan.catalog.files_unarchived)
+        say_unreadable_logs(row["problems"])
         if_json(row)
-        say_shards(row["plan"])
+        if not wants_json():
+            say_shards(row["plan"])
         say(f"{directory} would have {extent}; nothing was written")
         say_cut(row)
         return
     # An interrupted restore prints no result, but may leave a directory that can be started.
+    say_shards(row["plan"])
     _print_problems(row)
+    say_unreadable_logs(row["problems"], warn)
     say_unarchived(plan.catalog.files_unarchived, warn)
     say_cut(row, show=warn)
     number = place.numbered(cluster)

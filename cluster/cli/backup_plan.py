@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
+from cluster.archive.names import LOGS
 from cluster.cli.output import err, out, say, table, wants_json
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview.words import counted, moment
 
 if TYPE_CHECKING:
+    from cluster.restore.catalog import Archive
     from cluster.restore.restore import Plan
 
 SETTINGS_LOST = "recent deployments and space settings may be lost: repeat them, or an earlier retention period may delete data"
@@ -21,12 +23,15 @@ _LEFT_OUT = {
 }
 
 
-def shard_rows(plan: Plan) -> list[dict[str, Any]]:
+def shard_rows(archive: Archive, plan: Plan) -> list[dict[str, Any]]:
     """Return one row for each restored shard.
 
     start, end: the shard's hash range.
     base: the directory of its base backup; empty if the log is replayed from the first entry.
+    last_ms: the time of its last restored command, or 0 if it has none.
     """
+    from cluster.restore.consistency import newest_restored_ms
+
     return [
         {
             "shard": each.shard,
@@ -34,6 +39,7 @@ def shard_rows(plan: Plan) -> list[dict[str, Any]]:
             "end": each.end,
             "base": "" if past.base is None else past.base.name.folder,
             "last_entry": past.last,
+            "last_ms": newest_restored_ms(archive, past),
         }
         for each in plan.shard_map.shards
         for past in [plan.pasts[each.shard]]
@@ -64,14 +70,14 @@ def cut_fields(plan: Plan | None) -> dict[str, Any]:
 
 
 def say_shards(rows: list[dict[str, Any]]) -> None:
-    """Print `shard_rows` as a table."""
-    if wants_json():
-        return
-    shown = table(">shard", "=hashes", "base", ">last entry")
+    """Print `shard_rows` as a table, to stderr with --json."""
+    shown = table(">shard", "=hashes", "base", ">last entry", "=last command (UTC)")
     for row in rows:
         hashes = "system" if row["shard"] == SYSTEM_SHARD else f"{row['start']:08x}-{row['end'] - 1:08x}"
-        shown.add(row["shard"], hashes, row["base"] or "none: the whole log", row["last_entry"])
-    out.print(shown)
+        last = moment(row["last_ms"], seconds=True) if row["last_ms"] else "none"
+        shown.add(row["shard"], hashes, row["base"] or "none: the whole log", row["last_entry"], last)
+    (err if wants_json() else out).print(shown)
+    warn("a shard that ends early was idle, or loses the later commands that it had not archived", "")
 
 
 def warn(text: str, style: str) -> None:
@@ -87,6 +93,12 @@ def say_unarchived(count: int, show: Callable[[str, str], None] = say) -> None:
             f"the archive is missing {files} that recent commands reference: still uploading, refused by a document, or lost",
             "yellow",
         )
+
+
+def say_unreadable_logs(problems: Iterable[str], show: Callable[[str, str], None] = say) -> None:
+    """Warn if these objects include log objects. A plan cannot prove that it has all their entries."""
+    if any(name.startswith(LOGS) for name in problems):
+        show("some log objects are unreadable or missing: any commands that only they hold are lost", "yellow")
 
 
 def say_cut(row: dict[str, Any], prefix: str = "", show: Callable[[str, str], None] = say) -> None:

@@ -15,6 +15,10 @@ from cluster.own_folders import IGNORE_FILE
 
 def check_empty(directory: Path) -> None:
     """Raise Refused unless the directory is empty or does not exist."""
+    from cluster.node.membership.data_directory import RESTORING_FILE
+
+    if (directory / RESTORING_FILE).exists():
+        raise _occupied(f"{directory} holds an unfinished restore, which is still running or was killed")
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
         raise _occupied(f"{directory} is not empty")
 

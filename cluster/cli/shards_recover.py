@@ -14,7 +14,7 @@ import typer
 
 from cluster.archive.erased import ErasedName
 from cluster.cli.archive_place import ArchivePlace, KeyFile, MachineCredentials
-from cluster.cli.backup_plan import SETTINGS_LOST, say_unarchived
+from cluster.cli.backup_plan import SETTINGS_LOST, say_unarchived, say_unreadable_logs
 from cluster.cli.output import changing, err, if_json, in_terminal, out, progress, say, styled, table, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.command_errors import CommandFailed, Refused, WrongUsage
@@ -108,6 +108,7 @@ def recover(
         plan = run(work.plan(skip_unreadable=skip_unreadable, read_files=dry_run))
     for _, problem in sorted(work.problems.items()):
         _warn(f"archive: {problem}")
+    say_unreadable_logs(work.problems, _warn)
     say_unarchived(work.files_unarchived, _warn)
     for row in work.lost_code:
         _warn(f"{lost_code.describe(row)}; {lost_code.REMEDY}")

@@ -49,6 +49,12 @@ class FolderStore:
         while page := [{"path": path} for path in islice(paths, chunk_size)]:
             yield page
 
+    def sizes(self, folder: str) -> Iterator[tuple[str, int]]:
+        """Yield all objects below a directory with their sizes. `list` omits those, because each costs a system call."""
+        for path in self._walk(folder):
+            with suppress(FileNotFoundError):  # it has just expired
+                yield path, self._file(path).stat().st_size
+
     def list_with_delimiter(self, folder: str) -> dict[str, Sequence[str]]:
         """Return the subdirectories of a directory."""
         return {"common_prefixes": [path for path, entry in self._entries(folder) if entry.is_dir()]}

@@ -181,6 +181,17 @@ class ObjectStore:
         except self._errors as error:
             raise self._unavailable(error) from error
 
+    def sizes(self, prefix: str) -> dict[str, int]:
+        """Return the stored size of each object under a prefix that ends with a slash. Raises Unavailable."""
+        folder, above = self._path(prefix).rstrip("/"), len(self._path(""))
+        try:
+            client = self._client()
+            if isinstance(client, FolderStore):
+                return {path[above:]: size for path, size in client.sizes(folder)}
+            return {found["path"][above:]: found["size"] for page in client.list(folder, chunk_size=1_000) for found in page}
+        except self._errors as error:
+            raise self._unavailable(error) from error
+
     def folders(self, folder: str) -> list[str]:
         """Return the sorted subdirectories of a directory, each with a trailing slash. Raises Unavailable."""
         return [f"{path.removeprefix(self._path(''))}/" for path in self._folders(self._path(folder))]

@@ -31,6 +31,7 @@ replayed         finds the heals, erasures and file uploads in archived entries
 restore          plans a restore, and writes checkpoints, logs, code and cluster metadata
 survivors        the archive as a source for a quorum recovery
 provenance       checks that an archive belongs to the same history as the survivors
+log_dates        finds the nodes whose log objects may be newer than their dates
 unreadable       finds the unreadable objects that may contain entries beyond a plan
 recovery_checks  rejects a recovery that would lose data because of an unreadable object
 history          reads a document's old commands after the nodes have deleted them

@@ -24,15 +24,16 @@ from typing import Any, NamedTuple, TypeVar
 from cluster.archive.bases import BaseEnd, LastRow, Records, decode_code, decode_end, decode_files, decode_with_rows
 from cluster.archive.files import decode_piece, parse_file_name
 from cluster.archive.logs import LogPart, Piece, decode_log, part_of
-from cluster.archive.names import BASES, CODE, DAY_MS, LOGS, BaseName, day_of, parse_base_name, parse_log_name
+from cluster.archive.names import BASES, CODE, DAY_MS, FILES, LOGS, BaseName, day_of, parse_base_name, parse_log_name
 from cluster.archive.objects import ObjectGone, Objects, semantics_of
 from cluster.archive.packs import Pack, decode_pack
 from cluster.config import SHARDS_MAX
 from cluster.errors import ArchiveDamaged
-from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Run
 from cluster.restore.abandoned import AbandonedRun, abandoned_runs, is_same_entry
+from cluster.restore.log_dates import misdated_nodes
 from cluster.restore.replayed import Heal, erasures_in, heals_in
 from cluster.restore.reshipped import continues, detached_prefix, first_to_adopt, is_stranded
 from cluster.restore.restore_source import (
@@ -136,6 +137,10 @@ class Archive:
         """Read and summarize pieces of large files, like `each`."""
         return self.each(names, self._decode_file)
 
+    def file_sizes(self) -> dict[str, int]:
+        """List the pieces of all large files, each with its stored size. Raises Unavailable."""
+        return self._objects.sizes(FILES)
+
     def named_files(self, base: Base) -> set[str]:
         """Return the hashes of the large files that the documents of a base reference. Raises ArchiveDamaged."""
         return self.read(base.name.end, lambda name, body: decode_files(body, self.cluster, base.name))
@@ -206,6 +211,10 @@ class Catalog:
     """The number of files that replayed commands upload and that are not in the archive. Set when a plan is checked."""
     disputed: set[str] = field(default_factory=set)
     """The log objects that disagree with another on a shard's entries. Their entries of other shards are still used."""
+    after_gaps: set[str] = field(default_factory=set)
+    """The readable log objects that are in `problems` because their predecessors are missing."""
+    misdated: set[NodeId] = field(default_factory=set)
+    """The nodes whose log objects may be newer than their dates. Set only if reading the catalog found problems."""
     vanished: set[str] = field(default_factory=set)
     """The objects that were listed, but not found when they were read."""
     heals: dict[tuple[ShardId, int], set[Heal]] = field(default_factory=dict)
@@ -380,6 +389,7 @@ class Catalog:
 
     def note_wrong(self, name: str, error: ArchiveDamaged) -> None:
         """Record an unusable object. One that vanished after it was listed may have expired, which `check_vanished` tests."""
+        self.after_gaps.discard(name)
         if isinstance(error, ObjectGone):
             self.vanished.add(name)
         else:
@@ -421,6 +431,8 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
         catalog.since = day
     catalog.check_vanished(archive)
     _compare_doubles(archive, catalog)
+    if catalog.problems:
+        catalog.misdated = misdated_nodes(catalog.lines, catalog.problems)
     _settle_reshipped(archive, catalog)
     _extend_to_target(archive, catalog)
     reset_cuts(archive, catalog)
@@ -456,6 +468,7 @@ def _note_missing(names: list[str], catalog: Catalog) -> None:
             catalog.problems[name] = f"{name} follows sequence number {before}: the log objects in between are missing"
         elif writer != other and writer[0] == other[0] and number > 1:
             catalog.problems[name] = f"{name} follows a restart of its node: the log objects in between are missing"
+    catalog.after_gaps = catalog.problems.keys() & names
 
 
 def _day_of(name: str) -> str:

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from cluster.archive.files import parse_file_name
 from cluster.archive.names import FILES, code_name
+from cluster.core.archiving import files as shipping
 from cluster.errors import ArchiveDamaged
 from cluster.ids import DocumentId, ShardId
 from cluster.raft.messages import Run
@@ -31,6 +32,7 @@ from cluster.shard.apply.shelving import brought_back, shelve_order
 from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
 from cluster.shard.system.program import SYSTEM_CODE
+from cluster.storage.files import PART_BYTES
 from cluster.storage.keys import document_of
 
 DOCUMENTS_NAMED = 10
@@ -140,8 +142,18 @@ def complete_files(archive: Archive, names: Iterable[str], wrong: Callable[[str,
 
 
 def listed_files(archive: Archive) -> set[str]:
-    """Return the hashes of the large files that have a piece in the listing. Reading them all would prolong an outage."""
-    return {file.hash for name in archive.names(FILES) if (file := parse_file_name(name))}
+    """Return the hashes of the large files whose pieces are all listed. Reading every file would prolong an outage.
+
+    Only a file's last piece can be short. A file whose last listed piece is full may have more, so it is read.
+    """
+    listed = {file: size for name, size in archive.file_sizes().items() if (file := parse_file_name(name))}
+    sizes: dict[str, dict[int, int]] = {}
+    for file, size in listed.items():
+        sizes.setdefault(file.hash, {})[file.number] = size
+    last = {hash: pieces[max(pieces)] for hash, pieces in sizes.items() if max(pieces) == len(pieces) - 1}
+    ended = {hash for hash, size in last.items() if size < shipping.PIECE_PARTS * PART_BYTES}
+    doubtful = [str(file) for file in listed if file.hash in last and file.hash not in ended]
+    return ended.union(complete_files(archive, doubtful, lambda name, error: None))
 
 
 def note_missing_files(hashes: Sequence[str], problems: dict[str, str]) -> None:

@@ -1,18 +1,18 @@
 """Decides whether an unreadable object may contain entries that a restore or recovery would otherwise keep.
 
 Only the object's name is known. The name of a base has the shard and index, but that of a log object has only the writer and
-the day.
+the day. That cannot prove a log object harmless, so the CLI also warns about those that pass these checks.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping
-from datetime import date
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.archive.names import BaseName, LogName, parse_base_name, parse_log_name
 from cluster.ids import LogIndex, ShardId
 from cluster.restore.catalog import Catalog
+from cluster.restore.log_dates import is_clearly_later
 from cluster.restore.restore_source import LogLineage, RestoreSource
 
 
@@ -39,13 +39,22 @@ def hiding_objects(catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex],
 
 
 def _beyond(
-    catalog: Catalog, shard: ShardId, lines: Iterable[LogLineage], kept: tuple[int, LogIndex], known: Container[ShardId]
+    catalog: Catalog, shard: ShardId, lines: Sequence[LogLineage], kept: tuple[int, LogIndex], known: Container[ShardId]
 ) -> Iterator[str]:
     """Like `hiding_objects`, but only the log objects of these timelines show how far the shard had advanced."""
-    readable = _logs_of(lines)
+    readable = [(line, _logs_of([line])) for line in lines]
+
+    def is_superseded(log: LogName, *, is_gap: bool) -> bool:
+        return any(
+            any(_supersedes(catalog, each, log) for each in logs) and (is_gap or not _may_be_reshipping(line, log))
+            for line, logs in readable
+        )
+
     for name in sorted(catalog.problems):
         base, log = parse_base_name(name), parse_log_name(name)
-        if (base and _is_later(base, shard, kept, known)) or (log and not any(_supersedes(each, log) for each in readable)):
+        if (base and _is_later(base, shard, kept, known)) or (
+            log and not is_superseded(log, is_gap=name in catalog.after_gaps)
+        ):
             yield name
 
 
@@ -83,7 +92,7 @@ def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]
         if later := _begun_later(lines, catalog.at_ms):
             then = max([0, *[number for number in past.lineage.numbers if number < min(later)]])
             earlier = [line for number, line in lines.items() if then <= number < min(later)]
-            names += [name for name in after(shard, earlier, (then, past.last)) if _may_precede(name, later)]
+            names += [name for name in after(shard, earlier, (then, past.last)) if _may_precede(catalog, name, later)]
         if names:
             hidden[shard] = names[0]
     return hidden
@@ -94,12 +103,12 @@ def _begun_later(lines: Mapping[int, LogLineage], at_ms: float) -> dict[int, Log
     return {number: line for number, line in lines.items() if number and (number + 1) * 1000 > at_ms}
 
 
-def _may_precede(name: str, lines: Mapping[int, LogLineage]) -> bool:
+def _may_precede(catalog: Catalog, name: str, lines: Mapping[int, LogLineage]) -> bool:
     """Whether an object may have entries from before these timelines began."""
     if (base := parse_base_name(name)) is not None:
         return base.line < min(lines)
-    log = parse_log_name(name)
-    return log is not None and not any(each != log and _supersedes(log, each) for each in _logs_from_forks(lines.values()))
+    log, forked = parse_log_name(name), _logs_from_forks(lines.values())
+    return log is not None and not any(each != log and _supersedes(catalog, log, each) for each in forked)
 
 
 def _logs_of(lines: Iterable[LogLineage]) -> list[LogName]:
@@ -120,6 +129,23 @@ def _without_repeats(line: LogLineage) -> Iterator[LogName]:
             yield log
 
 
+def _may_be_reshipping(line: LogLineage, unreadable: LogName) -> bool:
+    """Whether the writer of an object repeated older entries after it, and may not have reached that object's entries again.
+
+    A progress marker shows that the writer has caught up. So does a base beyond all entries that precede the repetition.
+    """
+    written = sorted(
+        ((log.boot, log.number), each)
+        for each in line.segments
+        if (log := parse_log_name(each.name)) and log.node == unreadable.node
+    )
+    later = [each for place, each in written if place > (unreadable.boot, unreadable.number)]
+    if not later or any(each.first > each.last for each in later):
+        return False
+    reached = max([each.last for each in set(line.segments).difference(later) if each.last <= later[-1].last], default=0)
+    return later[0].first <= reached and not any(base.name.point > reached for base in line.bases)
+
+
 def _logs_from_forks(lines: Iterable[LogLineage]) -> list[LogName]:
     """Return the log objects that reach their timeline's fork. Before those, a survivor ships the earlier timeline."""
     own = [each for line in lines for each in line.segments if each.last >= line.lineage.fork]
@@ -138,14 +164,8 @@ def _is_later(base: BaseName, shard: ShardId, kept: tuple[int, LogIndex], known:
     return base.shard not in known and base.line >= kept[0]
 
 
-def _supersedes(readable: LogName, unreadable: LogName) -> bool:
-    """Whether `readable` was written after `unreadable`, and so shows how far its shards had advanced.
-
-    Objects of different nodes must be more than a day apart, because clocks disagree around midnight.
-    """
-    if readable.node == unreadable.node:
-        return (readable.boot, readable.number) >= (unreadable.boot, unreadable.number)
-    try:
-        return (date.fromisoformat(readable.day) - date.fromisoformat(unreadable.day)).days > 1
-    except ValueError:  # not a valid date, so no node wrote this name
-        return False
+def _supersedes(catalog: Catalog, one: LogName, other: LogName) -> bool:
+    """Whether `one` was written no earlier than `other`."""
+    if one.node == other.node:
+        return (one.boot, one.number) >= (other.boot, other.number)
+    return other.node not in catalog.misdated and is_clearly_later(one.day, other.day)

@@ -44,6 +44,9 @@ class Folder:
     def names(self, prefix: str) -> list[str]:
         return sorted([name for name in (*self._objects, *self._added) if name.startswith(prefix)])
 
+    def sizes(self, prefix: str) -> dict[str, int]:
+        return {name: len(body) for name, body in (self._objects | self._added).items() if name.startswith(prefix)}
+
     def read(self, name: str) -> bytes:
         if name in self._added:
             return self._added[name]

@@ -47,6 +47,7 @@ from cluster.node.disk_space import engine_settings
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file, store_cluster_file
 from cluster.node.membership.data_directory import (
     PROCESSES_FILE,
+    RESTORING_FILE,
     SECRETS,
     STORE,
     DirectoryIdentity,
@@ -156,6 +157,7 @@ async def bootstrap(config: NodeConfig) -> Bootstrap:
     os.makedirs(config.data_dir, exist_ok=True)
     path = Path(config.data_dir)
     _check_single_node(path)
+    _check_not_restoring(path)
     cluster_file = load_cluster_file(path)
     identity = load_directory_identity(path)
     config = with_host_label(_with_address(config, cluster_file))
@@ -273,6 +275,15 @@ def _check_single_node(path: Path) -> None:
     """Raise ConfigurationInvalid if `path` belongs to a supervisor. A node would take it for empty, and ignore its data."""
     if (path / PROCESSES_FILE).exists() or process_directories(path):
         raise ConfigurationInvalid(f"{path} holds the data of supervised nodes; start them with --processes", field="processes")
+
+
+def _check_not_restoring(path: Path) -> None:
+    """Raise ConfigurationInvalid if a restore into `path` is still running or was killed."""
+    if (path / RESTORING_FILE).exists():
+        raise ConfigurationInvalid(
+            f"{path} holds an unfinished restore; if it was killed, repeat `moot backup restore` with an empty directory",
+            field="data_dir",
+        )
 
 
 def _check_beginning(config: NodeConfig, path: Path) -> None:

@@ -4,6 +4,7 @@
     store/CORRUPT   marks corruption in a table file; the next start replaces the store if other nodes have replicas
     IDENTITY        a copy of the node's identity and boot generation, written at each boot before anything is sent
     CLUSTER         the initial configuration and last known members; see `cluster.node.membership.cluster_file`
+    RESTORING       marks an unfinished restore; see `cluster.node.membership.restored`
     power.json      the state for detecting power loss; see `cluster.node.power_loss`
     secrets/        the node's credentials in a secure cluster; see `cluster.security.secrets`
     store.damaged/  the corrupt store that was replaced, kept for inspection; there is at most one
@@ -48,6 +49,7 @@ SECRETS = "secrets"
 DAMAGED = "store.damaged"
 CORRUPT_FILE = "CORRUPT"
 IDENTITY_FILE = "IDENTITY"
+RESTORING_FILE = "RESTORING"
 PROCESSES_FILE = "PROCESSES"
 PROCESS_PREFIX = "process-"
 """The entries of a directory that holds the data directories of several nodes; see `cluster.supervisor.directory`."""
@@ -65,6 +67,7 @@ NAMES = (
     "stuck_reads.json",
     "suspects.json",
     "*.draft",
+    RESTORING_FILE,  # last, because a failed restore deletes its files in this order
 )
 """All entries that a node creates in its data directory."""
 _log = logging.getLogger(__name__)
@@ -137,7 +140,7 @@ def process_directories(path: Path) -> dict[int, Path]:
 
 def holds_node(path: Path) -> bool:
     """Whether a node has stored its identity, secrets or data in this directory."""
-    return any((path / name).exists() for name in (STORE, SECRETS, IDENTITY_FILE, CLUSTER_FILE))
+    return any((path / name).exists() for name in (STORE, SECRETS, IDENTITY_FILE, CLUSTER_FILE, RESTORING_FILE))
 
 
 def note_failure(path: Path, error: BaseException) -> None:

@@ -3,7 +3,7 @@
 The directory looks as if the node had created its own cluster and started once. The cluster gets a new ID, so it never writes
 to the archive of its source cluster, and nodes with the old ID cannot join it.
 
-Invariant: the file CLUSTER is written last, and a node does not start from a directory without it.
+Invariant: the file RESTORING exists until everything else is durable, and a node does not start from a directory with it.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ from pathlib import Path
 
 from cluster.config import PEER_PORT_DEFAULT
 from cluster.core import node_metadata
+from cluster.durable_files import replace_file, sync_directory
 from cluster.ids import NodeId
 from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
-from cluster.node.membership.data_directory import open_directory
+from cluster.node.membership.data_directory import RESTORING_FILE, open_directory
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import Plan, Restore
 from cluster.shardmap.nodes import RegisteredNode, Standing
@@ -35,6 +36,7 @@ def write_directory(path: Path, node: NodeId, archive: Archive, plan: Plan, numb
 
     Raises ArchiveDamaged, Unavailable or a storage engine error, which leaves the directory unusable.
     """
+    replace_file(path / RESTORING_FILE, b"")
     cluster_id = os.urandom(CLUSTER_ID_BYTES)
     engine, _ = open_directory(path, RocksSettings(), cluster_id, node, replaceable=False)
     try:
@@ -51,3 +53,5 @@ def write_directory(path: Path, node: NodeId, archive: Archive, plan: Plan, numb
         SecretsFolder(path).store(Secrets.create())
     shards, factor = len(plan.shard_map.shards) - 1, plan.metadata.placement.replication_factor
     store_cluster_file(path, ClusterFile(cluster_id, (), shards, factor, ()))
+    (path / RESTORING_FILE).unlink()
+    sync_directory(path)

@@ -78,6 +78,10 @@ class Store:
         """The names of all objects that begin with this, sorted."""
         return sorted(name for name in self.objects if name.startswith(prefix))
 
+    def sizes(self, prefix: str) -> dict[str, int]:
+        """See `cluster.archive.objects.Objects`."""
+        return {name: len(self.objects[name]) for name in self.names(prefix)}
+
     def read(self, name: str) -> bytes:
         """See `cluster.archive.objects.Objects`."""
         if name not in self.objects:
