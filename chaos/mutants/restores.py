@@ -254,11 +254,6 @@ def damaged_end_of_log_ignored(patch: Patch) -> None:
 
 @mutant("entries that are shipped again hide a damaged log object", _in("damaged-log-shipped-again"), checker="losses")
 def repeated_entries_count_as_progress(patch: Patch) -> None:
-    patch.set(unreadable, "_without_repeats", lambda line: unreadable._logs_from_forks([line]))
-
-
-@mutant("an unfinished repetition hides a damaged log object", _in("damaged-log-shipped-again"), checker="losses")
-def repetition_counts_as_finished(patch: Patch) -> None:
     patch.set(unreadable, "_may_be_reshipping", lambda *arguments: False)
 
 

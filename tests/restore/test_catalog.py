@@ -18,6 +18,7 @@ from cluster.raft.lineage import Lineage
 from cluster.raft.messages import Configuration, Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.restore_source import RestoreSource, earlier_pasts
+from cluster.restore.unreadable import hiding_objects
 from cluster.restore.verify import verify
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import Entry, SplitEntry, encode_entry, encode_split
@@ -227,6 +228,46 @@ def test_the_newest_entries_are_found_whatever_the_clock_of_their_node_showed(da
     for shard in (0, 1):
         bucket.base(25, 25, shard, day=days[2])
     assert bucket.past().last == 40
+
+
+def test_the_log_of_the_newest_timeline_is_looked_for_in_older_days() -> None:
+    """The survivor's clock was corrected before its last object, which has only another shard."""
+    bucket = Bucket()
+    for day in (4, 5):
+        for shard in (0, 1):
+            bucket.log(1, 10, shard, day=day)
+    bucket.base(12, 12, recovered=(11,), day=5)
+    bucket.log(11, 20, recovered=(11,), node="n2")
+    bucket.log(11, 12, shard=0, day=5, node="n2")
+    assert bucket.past().last == 20
+
+
+def hiding(bucket: Bucket, last: int) -> list[str]:
+    return list(hiding_objects(bucket.catalog(), ShardId(1), (0, LogIndex(last)), ()))
+
+
+@pytest.mark.parametrize("first_day", [0, 3])
+def test_an_old_date_clears_a_damaged_object_unless_its_writer_had_a_slow_clock(first_day: int) -> None:
+    bucket = Bucket()
+    bucket.log(1, 10, shard=2, day=first_day)
+    bucket.log(1, 10, day=3)
+    damaged = bucket.log(11, 20, node="n2")
+    bucket.log(11, 20, shard=2, node="n2")
+    bucket.objects[damaged] = b""
+    assert hiding(bucket, 10) == ([damaged] if first_day else [])
+
+
+def test_a_repeated_log_clears_a_damaged_object_once_it_has_caught_up() -> None:
+    bucket = Bucket()
+    bucket.log(1, 10)
+    damaged = bucket.log(11, 20)
+    bucket.objects[damaged] = b""
+    for first, last in ((1, 5), (6, 5)):
+        bucket.log(first, last)
+        assert hiding(bucket, 10) == [damaged]
+    bucket.log(6, 20)
+    bucket.base(20, 20)
+    assert hiding(bucket, 20) == []
 
 
 def test_what_an_idle_shard_has_behind_its_base_is_looked_for_in_older_days() -> None:
