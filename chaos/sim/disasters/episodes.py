@@ -405,6 +405,8 @@ async def unwell_voter_replaced(stage: Stage) -> None:
 
 _episode(archive=PROMPT)(survivor_episodes.survivor_without_log)
 _episode(archive=PROMPT)(survivor_episodes.damage_found_by_recovery)
+_episode(quiet=True)(survivor_episodes.first_entry_damaged)
+_episode(quiet=True)(survivor_episodes.end_of_log_unreadable)
 _episode(quiet=True)(survivor_episodes.unread_damaged_record)
 _episode(nodes=4, quiet=True)(survivor_episodes.damaged_child_beside_parent)
 _episode(quiet=True)(survivor_episodes.source_lost_after_recovery)

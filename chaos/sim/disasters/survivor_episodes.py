@@ -16,6 +16,8 @@ from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
+from cluster.storage.log import last_stored_entry
+from cluster.storage.records import erase_records
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -48,6 +50,46 @@ async def damage_found_by_recovery(stage: Stage) -> None:
         _damage(stage, Family.LOG, keys.log_entry(FIRST, replica.settled))
     await stage.try_recovery(N2, N3)
     stage.resume_uploads(N1)
+
+
+async def first_entry_damaged(stage: Stage) -> None:
+    """The newest survivor has no checkpoint yet, and the first entry of its log is damaged. The other survivor is behind."""
+    await _lose_whole_log(stage, lambda: _damage_entry(stage, LogIndex(1)))
+
+
+async def end_of_log_unreadable(stage: Stage) -> None:
+    """Like `first_entry_damaged`, but the last block of the log is unreadable, so nothing shows how long the log is."""
+    node = stage.world.nodes[N1]
+
+    def damage() -> None:
+        node.disk.unreadable = Family.LOG, keys.log_entry(FIRST, last_stored_entry(node.disk, FIRST))
+
+    await _lose_whole_log(stage, damage)
+    node.disk.unreadable = None
+
+
+async def _lose_whole_log(stage: Stage, damage: Callable[[], None]) -> None:
+    """Damage the log on N1, which has commands that N2 is missing. Fail unless the plan uses or names that copy."""
+    node = stage.world.nodes[N1]
+
+    def damage_before_checkpoint() -> None:
+        if node.disk.get(Family.LOG, keys.log_entry(FIRST, LogIndex(1))) is not None:  # the log alone has everything
+            batch = Batch()
+            erase_records(FIRST, batch)  # as if no housekeeping round had run yet
+            node.disk.write(batch)
+            node.disk.sync()
+            damage()
+
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    stage.partition(N2)
+    await stage.write(KEYS[:1])
+    await asyncio.sleep(LOOK_S)  # N1 has received this entry
+    stage.destroy(N3)
+    await _restart_after(stage, damage_before_checkpoint)
+    plan = await stage.dry_run(N3, only=frozenset())
+    if not any(each.shard == FIRST and N1 in (each.source, *each.forfeited) for each in plan.shards):
+        raise Violation("losses", f"the plan does not say that {N1} erases the newest commands of shard {FIRST}")
 
 
 async def unread_damaged_record(stage: Stage) -> None:
