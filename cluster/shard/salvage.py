@@ -42,7 +42,8 @@ class Unsalvageable:
     """The description of a corrupt replica that cannot be salvaged.
 
     why: the reason.
-    line, saved: the latest timeline and the latest entry that the replica's log or checkpoints still show.
+    line, saved: the latest timeline and the latest entry that the replica's log or checkpoints still show. `saved` is 0 only if
+    the log is known to be empty.
     log_unreadable: whether a part of the log that could begin a later timeline is unreadable or missing.
     """
 
@@ -98,6 +99,8 @@ class Salvage:
             self._cut = self.applied  # the log no longer leads to these checkpoints, so new replicas need a snapshot
         if line > self.configuration.lineage.line or (self.saved > self.last_index and not self._cut):
             raise StorageDamaged(f"the log of shard {shard} is missing entries that its checkpoints depend on", shard=shard)
+        if self.damaged_through and not self.last_index:  # it would pass for an empty replica, which no plan names
+            raise StorageDamaged(f"the first entry of shard {shard} is corrupt, and no checkpoint includes it", shard=shard)
 
     def _read(self, log: ShardLog) -> list[LogIndex]:
         """Scan the log, and return the indexes of the corrupt entries up to the first one after `applied`."""
@@ -221,10 +224,10 @@ def read_salvage(engine: Engine, shard: ShardId, first: Configuration) -> Salvag
 
 def _remains(engine: Engine, shard: ShardId, first: Configuration, why: str) -> Unsalvageable:
     """Describe an unsalvageable replica from whichever parts of its storage are still readable."""
-    line, saved = first.lineage.line, LogIndex(0)
+    line, saved = first.lineage.line, LogIndex(1)  # a log that cannot be opened must not count as empty
     intact_through = LogIndex(0)
     with suppress(StorageDamaged):
-        saved = last_stored_entry(engine, shard)
+        saved = max(saved, last_stored_entry(engine, shard))
         log, _ = ShardLog.open_damaged(engine, shard)
         line, saved = max(line, _line_of(log)), log.last_index
         if all(payload is not None for _, payload in log.checked_entries()):
