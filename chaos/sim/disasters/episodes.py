@@ -715,6 +715,8 @@ _episode(archive=PROMPT)(archive_episodes.rollback_before_restart)
 _episode(archive=PROMPT)(archive_episodes.rollback_while_unreadable)
 _episode(archive=PROMPT, quiet=True)(refill_episodes.refill_during_upload)
 _episode(archive=PROMPT, quiet=True)(refill_episodes.refill_by_next_leader)
+_episode(archive=PROMPT, quiet=True)(refill_episodes.refill_over_corrupt_marker)
+_episode(archive=PROMPT, quiet=True)(refill_episodes.corrupt_registration)
 _episode(archive=SLOW_BASES)(archive_episodes.base_ahead_of_log)
 _episode(archive=FREQUENT_BASES, quiet=True)(archive_episodes.time_after_unlogged_base)
 _episode(archive=FREQUENT_BASES, quiet=True)(base_episodes.rewind_during_base)
@@ -762,6 +764,7 @@ _episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(rerun_episodes.child_beh
 _episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(rerun_episodes.rerun_without_archive)
 _episode(quiet=True, extra_ms=10_000.0)(rerun_episodes.shard_id_without_lost_node)
 _episode(quiet=True, extra_ms=10_000.0)(rerun_episodes.shard_id_at_repeated_fork)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(rerun_episodes.archive_at_repeated_fork)
 _episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(
     upgrade_episodes.isolation_at_repeated_fork
 )

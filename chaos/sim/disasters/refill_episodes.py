@@ -1,19 +1,21 @@
-"""Episodes in which the store loses an erasure, and a leader with its whole log starts over. `episodes.py` registers them."""
+"""Episodes in which a node uploads objects again that the store has lost or corrupted. `episodes.py` registers them."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from chaos.checkers.disasters.archives import NOTICE_MS
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3
 from chaos.sim.disasters.strikes import until
-from cluster.archive.names import BASES, ERASED
+from cluster.archive.names import BASES, ERASED, LOGS, node_name
 from cluster.ids import LogIndex
 from cluster.shard.archived import LogHold
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
+    from cluster.core.archiving.archiver import Archiver
 
 
 class _WholeLog(LogHold):
@@ -38,19 +40,66 @@ async def refill_by_next_leader(stage: Stage) -> None:
     await _check_erasure(stage)
 
 
-async def _lose_erasure(stage: Stage) -> None:
-    """Roll the store back to before an erasure while all uploads hang, and wait until N1 has started over."""
+async def refill_over_corrupt_marker(stage: Stage) -> None:
+    """The store loses the log and corrupts an erasure marker, which the leader then uploads again."""
     world, objects = stage.world, stage.world.stores.bucket.objects
+    hold = await _keep_whole_log(stage)
+    await stage.erase_history(KEY)
+    await stage.ship()
+    (marker,) = [path for path in objects if f"/{ERASED}" in path]
+    intact, refills, through = objects[marker], hold.archived.refills, hold.archived.through
+    objects[marker] = intact[:-1]
+    for path in [path for path in objects if f"/{LOGS}" in path]:
+        del objects[path]
+    world.archives.exchanged(emptied=False)
+    await _check_archiving(stage, lambda: hold.archived.refills > refills and hold.archived.through >= through)
+    hold.__class__, objects[marker] = LogHold, intact
+    await stage.complete_archive()
+
+
+async def corrupt_registration(stage: Stage) -> None:
+    """A node restarts while the archive's record of its data directory is corrupt. The operator deletes that object."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    await stage.complete_archive()
+    path = f"{world.machines.cluster.hex()}/{node_name(N1)}"
+    objects[path] = objects[path][:-1]
+    stage.restart(N1)
+    await _check_archiving(stage, lambda: "delete it" in _archiver(stage).trouble)
+    del objects[path]
+    await _check_archiving(stage, lambda: _archiver(stage).owns_archive)
+
+
+def _archiver(stage: Stage) -> Archiver:
+    archiver = stage.world.nodes[N1].core.archiver
+    assert archiver is not None, "the episode has an archive"
+    return archiver
+
+
+async def _check_archiving(stage: Stage, done: Callable[[], bool]) -> None:
+    """Wait until `done` returns true, and check that N1 does not stop archiving. A recovery would then reject the archive."""
+    await until(lambda: done() or bool(_archiver(stage).ended))
+    if why := _archiver(stage).ended:
+        raise Violation("archives", f"a node mistakes a corrupt object for foreign data: {why}")
+
+
+async def _keep_whole_log(stage: Stage) -> LogHold:
+    """Make N1 a leader that truncates nothing, archive a command, and return the leader's hold."""
     await stage.elect(FIRST, N1)
-    leader = world.nodes[N1].core.replicas[FIRST]
-    hold = leader.archive
+    hold = stage.world.nodes[N1].core.replicas[FIRST].archive
     assert hold is not None, "the episode has an archive"
     hold.__class__ = _WholeLog
     await stage.write([KEY])
     await stage.complete_archive()
+    return hold
+
+
+async def _lose_erasure(stage: Stage) -> None:
+    """Roll the store back to before an erasure while all uploads hang, and wait until N1 has started over."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    hold = await _keep_whole_log(stage)
     before = set(objects)
     await stage.erase_history(KEY)
-    erased = leader.applied
+    erased = world.nodes[N1].core.replicas[FIRST].applied
     while world.nodes[N2].core.replicas[FIRST].raft.snapshot.index < erased:
         await stage.write([KEY], times=8)
         await stage.ship()

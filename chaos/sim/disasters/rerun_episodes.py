@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
 from chaos.sim.disasters.strikes import until
-from cluster.ids import SYSTEM_SHARD, NodeId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.storage import keys
 from cluster.storage.engine import Family
 
@@ -88,6 +88,32 @@ async def shard_id_without_lost_node(stage: Stage) -> None:
 
 async def shard_id_at_repeated_fork(stage: Stage) -> None:
     """Two recoveries of shard 0 fork at the same entry. The second survivor has the record of the first, but missed a split."""
+    await _recover_and_split(stage)
+    stage.destroy(N2)
+    await stage.try_recovery(N2, N3)
+    await stage.split(PARENT, MIDDLE // 2)
+    stage.restart(N1)
+
+
+async def archive_at_repeated_fork(stage: Stage) -> None:
+    """As `shard_id_at_repeated_fork`, but the second recovery is interrupted, and repeated with `--archive`."""
+    await stage.complete_archive()
+    child = await _recover_and_split(stage)
+    await base_of(stage, child)
+    await stage.housekeep()  # a survey samples only the newest objects
+    await stage.write(stage.keys_in(child))
+    await stage.ship()
+    stage.destroy(N2)
+    stage.restart(N1)  # a node surveys the archive only when it starts
+    await stage.interrupt_recovery(SYSTEM_SHARD, N2, N3)
+    await stage.housekeep()
+    stage.use_archive()
+    if error := await stage.try_recovery(N2, N3):
+        raise Violation("repairs", f"a recovery cannot resume with the cluster's own archive: {error.message}")
+
+
+async def _recover_and_split(stage: Stage) -> ShardId:
+    """Recover both shards on N2, and split off a child. N1 receives only the record of the recovery."""
     await _leave_one_voter(stage)
     for shard in (SYSTEM_SHARD, PARENT):
         stage.ignore_invitations(N1, shard)
@@ -95,11 +121,7 @@ async def shard_id_at_repeated_fork(stage: Stage) -> None:
     await stage.try_recovery(N3)
     await until(lambda: bool(stage.world.nodes[N1].core.metadata.current.recoveries))
     stage.partition(N1)
-    await stage.split(PARENT, MIDDLE)
-    stage.destroy(N2)
-    await stage.try_recovery(N2, N3)
-    await stage.split(PARENT, MIDDLE // 2)
-    stage.restart(N1)
+    return await stage.split(PARENT, MIDDLE)
 
 
 async def _leave_one_voter(stage: Stage) -> None:
