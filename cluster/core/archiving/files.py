@@ -17,7 +17,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import cache, partial
+from functools import partial
 from typing import Final
 
 from cluster.archive.files import FileName, Piece, encode_piece, parse_file_name
@@ -33,7 +33,7 @@ from cluster.ids import ShardId, Term
 from cluster.shard.messages.files import FileArchived
 from cluster.shard.model.files import Files, Name
 from cluster.shard.replica import ShardReplica
-from cluster.shardmap.hashing import key_hash
+from cluster.shardmap.map import ShardMap
 from cluster.storage.files import PART_BYTES, StoredFile, part_count
 
 PIECE_PARTS: Final = 128
@@ -106,6 +106,10 @@ class FileShipper:
         self._bucket = TokenBucket(bytes_per_second, PART_BYTES, 0.0)
         self._terms: dict[ShardId, Term] = {}
         """The term in which each shard's references were scanned. A shard is removed if any have been skipped since."""
+        self._unmapped: list[ShardId] = []
+        """The scanned shards that own hashes that the shard map assigns to others. Within a term, a range can only shrink."""
+        self._compared_map: ShardMap | None = None
+        """The map for which `_unmapped` was computed; None if another scan has started since."""
         self._scans: dict[ShardId, bytes] = {}
         """The shards whose references remain to be scanned, each with its cursor."""
         self._unreadable: set[ShardId] = set()
@@ -139,6 +143,7 @@ class FileShipper:
         if self._terms.get(replica.id) != replica.raft.term:
             self._terms[replica.id] = replica.raft.term
             self._scans[replica.id] = b""
+            self._compared_map = None
             # The stored checkpoints reference all files only after a base has been written.
             if _is_unchecked(replica) and replica.archive is not None and replica.archive.archived.base:
                 self._checking.add(replica.id)
@@ -234,9 +239,8 @@ class FileShipper:
         """Process the files that were referenced, or that this node stopped waiting for, since the last call."""
         if self._files.named_now:
             named, self._files.named_now = self._files.named_now, {}
-            shards_of = cache(self._shards_of)
             for hash, name in named:
-                for shard in shards_of(name):
+                for shard in self._shards_of(name):
                     self._named(hash, shard)
         if self._files.settled:
             settled, self._files.settled = self._files.settled, {}
@@ -244,9 +248,12 @@ class FileShipper:
 
     def _shards_of(self, name: Name) -> list[ShardId]:
         """Return a document's shard in the shard map, and any other scanned shard that owns it. The map may be stale."""
-        mapped, at = self._context.router.shard_of(*name), key_hash(*name)
-        scanned = filter(None, map(self._replicas.get, self._terms))
-        return [mapped, *[each.id for each in scanned if each.id != mapped and at in range(*each.cache.interval)]]
+        shard_map = self._context.router.map
+        if shard_map is not self._compared_map:
+            scanned = filter(None, map(self._replicas.get, self._terms))
+            self._compared_map, self._unmapped = shard_map, [each.id for each in scanned if not _is_mapped(each, shard_map)]
+        mapped, others = shard_map.shard_of(*name), filter(None, map(self._replicas.get, self._unmapped))
+        return [mapped, *[each.id for each in others if each.id != mapped and each.cache.owns(*name)]]
 
     def _named(self, hash: str, shard: ShardId) -> None:
         """Handle a new reference to a file. The archive may have lost or deleted the file while it was unreferenced."""
@@ -376,6 +383,12 @@ def has_pieces(file: StoredFile, names: list[str]) -> bool:
     """Whether the listing of a file's prefix contains all its pieces."""
     there = {name.number for name in map(parse_file_name, names) if name is not None}
     return there.issuperset(range(-(-part_count(file.size) // PIECE_PARTS)))
+
+
+def _is_mapped(replica: ShardReplica, shard_map: ShardMap) -> bool:
+    """Whether the shard map assigns a replica's whole hash range to its shard."""
+    mapped, (start, end) = shard_map.get(replica.id), replica.cache.interval
+    return mapped is not None and mapped.start <= start and end <= mapped.end
 
 
 def _is_unchecked(replica: ShardReplica) -> bool:
