@@ -14,7 +14,7 @@ from chaos.sim.batch import COMPOSED
 from cluster.archive import packs
 from cluster.archive.retention import Fork
 from cluster.core.archiving import archiver as archiving
-from cluster.core.archiving import bases, logs
+from cluster.core.archiving import bases, logs, ownership
 from cluster.core.archiving.archiver import Archiver
 from cluster.core.archiving.audit import Auditor
 from cluster.core.archiving.base_queue import BaseQueue
@@ -492,6 +492,11 @@ def second_history_archived(patch: Patch) -> None:
 @mutant("a node ignores archived shards that its map lacks", _in("directories-before-split"), checker="archives")
 def unknown_shard_ignored(patch: Patch) -> None:
     patch.set(Ownership, "_keep_unknown", lambda *_: None)
+
+
+@mutant("a survey confuses two recoveries with the same fork", _in("archive-at-repeated-fork"), checker="archives")
+def earlier_record_disowns_archive(patch: Patch) -> None:
+    patch.set(ownership, "recorded_system_replica", lambda recoveries: 0)
 
 
 @mutant("a node checks only its own introduction in the archive", _in("second-cluster"), checker="archives")

@@ -22,9 +22,9 @@ from typing import Final
 
 from cluster.archive.identity import ID_BYTES, decode_identity, encode_identity, located
 from cluster.archive.names import IDENTITY
-from cluster.archive.objects import Download, ObjectGone, Upload
+from cluster.archive.objects import Download, ObjectGone, Upload, check_digest
 from cluster.core.archiving.downloads import Downloads
-from cluster.core.archiving.uploads import RETRY_MS, Uploads
+from cluster.core.archiving.uploads import EARLIER_CLUSTER, RETRY_MS, Uploads
 from cluster.errors import ArchiveDamaged
 
 PATIENCE_MS: Final = 180_000.0
@@ -66,6 +66,7 @@ class ArchiveIdentity:
         self._admits = admits
         self._confirmed = confirmed
         self._reading = False
+        uploads.on_other_registration = self._read_registration
         self._begin()
 
     def locate(self, stored: bytes) -> bytes:
@@ -95,6 +96,19 @@ class ArchiveIdentity:
         self.id, self.deadline_ms = b"", math.inf
         self._uploads.pause()
         self._uploads.add(self._introduction, self._read)
+
+    def _read_registration(self) -> None:
+        """Read the registration that conflicts with this node's. Only an intact one is evidence of an earlier cluster."""
+        name = self._introduction.name
+        self._downloads.add(Download.query(name, lambda store: check_digest(name, store.read(name))), self._registration_read)
+
+    def _registration_read(self, error: Exception | None, now_ms: float) -> None:
+        if error is None:
+            self._uploads.end(EARLIER_CLUSTER)
+        elif isinstance(error, ArchiveDamaged):
+            self._uploads.damaged(self._introduction.name, now_ms)
+        else:
+            self._uploads.failed(self._introduction.name, str(error), now_ms)
 
     def _read(self, now_ms: float) -> None:
         self._reading, self.deadline_ms = True, now_ms + PATIENCE_MS

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from typing import NamedTuple
 
-from cluster.archive.names import CODE, FILES, IDENTITY, NODES
+from cluster.archive.names import CODE, ERASED, FILES, HINTS, IDENTITY, NODES
 from cluster.archive.objects import Upload
 
 RETRY_MS = 1_000.0
@@ -27,6 +27,7 @@ class Uploads:
     ended: the reason why archiving has stopped; empty while archiving continues.
     keeps_versions: whether the store was found to keep deleted objects as old versions.
     replaces: whether the store was found to ignore conditional writes and overwrite objects.
+    on_other_registration: called if the store has different bytes under this node's name in `nodes/`.
     """
 
     def __init__(self) -> None:
@@ -34,6 +35,7 @@ class Uploads:
         self.trouble = ""
         self.ended = ""
         self.keeps_versions = self.replaces = False
+        self.on_other_registration: Callable[[], None] = lambda: self.end(EARLIER_CLUSTER)
         self._waiting: dict[str, _Waiting] = {}
         self._again: list[str] = []
         self._failures = 0
@@ -96,20 +98,26 @@ class Uploads:
             self.deadline_ms = now_ms + min(RETRY_MS_MAX, RETRY_MS * 2**self._failures)
             self._failures = min(self._failures + 1, 16)
 
+    def damaged(self, name: str, now_ms: float) -> None:
+        """Schedule a retry of an upload whose name belongs to a corrupt object, which the operator must delete."""
+        self.failed(name, f"{name} is damaged in the store; delete it, and the node will upload it again", now_ms)
+
     def taken_by_another(self, name: str) -> None:
         """Handle a name that already exists in the store with different bytes.
 
-        Usually another process is shipping under this node's name, and continuing would mix two histories. Bundles and files
-        have the same bytes from every writer, so for them the stored object must be corrupt.
+        Usually another process is shipping under this node's name, and continuing would mix two histories. Bundles, files,
+        markers and hints have the same bytes from every writer, so for them the stored object must be corrupt.
         """
         if name == IDENTITY:  # another node won the race
             self.stored(name, self._now_ms)
-            return
-        if name.startswith((CODE, FILES)):
-            self.failed(name, f"{name} is damaged in the store; delete it, and the node will upload it again", self._now_ms)
-            return
-        if name.startswith(NODES):
-            self.end(EARLIER_CLUSTER)
+        elif name.startswith((ERASED, HINTS)):
+            # Retrying would block the log of every shard. A hint is never read, and a marker follows its log object, which has
+            # the erasure too. A restore that does need a corrupt marker fails.
+            self.stored(name, self._now_ms)
+        elif name.startswith((CODE, FILES)):
+            self.damaged(name, self._now_ms)
+        elif name.startswith(NODES):
+            self.on_other_registration()
         else:
             self.end(
                 f"{name} already exists with different content, so a copy of this node's data directory is running: stop it"

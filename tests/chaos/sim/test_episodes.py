@@ -119,6 +119,7 @@ RARER = (
     "disputed_log_ignored",
     "reload_in_other_shard_trusted",
     "earlier_cluster_overlooked",
+    "earlier_record_disowns_archive",
     "foreign_archive_recovered",
     "unread_base_replaces_others",
     "unknown_shard_ignored",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.archive.names import BASES, CODE, FILES, IDENTITY, NODES, PACKS
+from cluster.archive.names import BASES, CODE, ERASED, FILES, HINTS, IDENTITY, NODES, PACKS
 from cluster.archive.objects import Upload
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.archiving.uploads import Uploads
@@ -204,3 +204,11 @@ def test_an_archive_is_incomplete_until_the_operator_brings_the_packs(monkeypatc
     store.objects |= packs
     until_complete(store)
     assert record(restored(store), "a").alive
+
+
+@pytest.mark.parametrize("folder", [ERASED, HINTS])
+def test_a_corrupt_marker_or_hint_does_not_delay_archiving(folder: str) -> None:
+    uploads, arrived = Uploads(), []
+    uploads.add(Upload(f"{folder}x", bytes), arrived.append)
+    uploads.taken_by_another(uploads.take()[0].name)
+    assert (len(arrived), uploads.ended, uploads.trouble) == (1, "", "")
