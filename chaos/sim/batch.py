@@ -55,7 +55,7 @@ class Suite:
 
 ORDINARY = Suite(draw, "", tuple(MARKS))
 DISASTERS = Suite(draw_disasters, "--disasters", DISASTER_MARKS)
-COMPOSED = Suite(draw_composed, "--composed", ("recoveries", "restores", *[action.mark for action in Action]))
+COMPOSED = Suite(draw_composed, "--composed", ("recoveries", "restores", "sources_lost", *[action.mark for action in Action]))
 AIMED = Suite(draw_aimed, "--aimed", AIMED_MARKS)
 LARGE = Suite(draw_large, "--large", LARGE_MARKS)
 PRIVACY = Suite(draw_privacy, "--privacy", PAIRS, exhaustive=True)

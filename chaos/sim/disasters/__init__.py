@@ -14,6 +14,7 @@ machines.py            machines that join, are destroyed, or are restored from t
 admin.py               a node's AdminService, and the operator's connection to it
 strikes.py             injects the random disasters
 composer.py            performs the steps of a composed run
+stops.py               stops replicas during a composed run
 episodes.py            the registry of episodes, and the basic ones
 archive_episodes.py    episodes in which the archive keeps its ID but loses data
 base_episodes.py       episodes in which a base counts as complete, but a restore needs more

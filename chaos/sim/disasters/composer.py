@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 
 from chaos.checkers.disasters.restores import check_retention
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
 from chaos.sim.disasters.plan import Action, Step
 from chaos.sim.disasters.stage import RETRY_S, Stage
+from chaos.sim.disasters.stops import Stops
 from chaos.sim.disasters.strikes import Strikes, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.archive.names import BASES, LOGS
@@ -25,7 +27,10 @@ from cluster.shardmap.hashing import key_hash
 STEP_S = 2.0
 RECOVERY_S = 8.0
 """The time limits of a step. Earlier steps may have made it impossible."""
+WATCH_S = 0.004
+"""The polling interval for the states that a recovery passes through."""
 BURST_COMMANDS = 12
+_RECOVERIES = (Action.RECOVER, Action.INTERRUPT, Action.LOSE_SOURCE)
 _HASHES = sorted(key_hash(SPACE, key) for key in KEYS)
 
 
@@ -38,6 +43,7 @@ class Composer:
         self._machines = stage.world.machines
         self._operator = operator
         self._strikes = strikes
+        self._stops = stops = Stops(stage)
         self._lost: list[NodeId] = []
         """The destroyed nodes that no recovery has removed yet."""
         self._actions: dict[Action, Callable[[random.Random], Awaitable[object]]] = {
@@ -57,6 +63,13 @@ class Composer:
             Action.JOIN: self._join,
             Action.RETAIN: self._retain,
             Action.RESTORE: self._restore,
+            Action.HALT: partial(self._stop, stops.halt),
+            Action.CORRUPT_LOG: partial(self._stop, stops.corrupt_log),
+            Action.CORRUPT_DOCUMENT: partial(self._stop, stops.corrupt_document),
+            Action.RESTART: self._restart,
+            Action.STRAND: self._strand,
+            Action.INTERRUPT: self._interrupt,
+            Action.LOSE_SOURCE: self._lose_source,
         }
 
     async def play(self, steps: tuple[Step, ...]) -> None:
@@ -69,10 +82,11 @@ class Composer:
         for step in steps:
             world.note("step", step.action.name.lower(), "")
             task = world.loop.begin(self._perform(step))
-            await asyncio.wait([task], timeout=RECOVERY_S if step.action is Action.RECOVER else STEP_S)
+            await asyncio.wait([task], timeout=RECOVERY_S if step.action in _RECOVERIES else STEP_S)
             task.cancel()
         stage.end_partitions()
         stage.resume_uploads(*world.names)
+        self._stops.allow_rebuilds()
 
     async def _perform(self, step: Step) -> None:
         try:
@@ -86,12 +100,15 @@ class Composer:
     def _reachable(self) -> list[NodeId]:
         return [node.name for node in self._machines.existing if node.up and node.name not in self._stage.traffic.avoided]
 
+    @property
+    def _replicas(self) -> list[ShardReplica]:
+        return [each for name in self._reachable for each in self._world.nodes[name].core.replicas.values()]
+
     async def _leaders(self) -> list[ShardReplica]:
         """Wait until some shard with documents is served, and return the leaders of those that are."""
 
         def leaders() -> list[ShardReplica]:
-            replicas = [each for name in self._reachable for each in self._world.nodes[name].core.replicas.values()]
-            return [each for each in replicas if each.serves and each.id != SYSTEM_SHARD]
+            return [each for each in self._replicas if each.serves and each.id != SYSTEM_SHARD]
 
         await until(lambda: bool(leaders()))
         return leaders()
@@ -148,8 +165,7 @@ class Composer:
             self._stage.partition(source.choice(holders))
 
     async def _hold(self, source: random.Random) -> None:
-        replicas = [each for name in self._reachable for each in self._world.nodes[name].core.replicas.values()]
-        if replicas:
+        if replicas := self._replicas:
             chosen = source.choice([each for each in replicas if each.leads] or replicas)
             names = source.choice(([chosen.node], self._world.names))
             prefix = source.choice(("", "", LOGS, LOGS, BASES, f"{BASES}{chosen.id:05}"))
@@ -162,23 +178,83 @@ class Composer:
 
     async def _destroy(self, source: random.Random) -> None:
         holders = [name for name in _holders(source.choice(await self._leaders())) if name in self._reachable]
+        if self._stops.last_node in holders and source.random() < 0.9:
+            holders = [name for name in holders if name != self._stops.last_node]
         count = min(source.choice((2, 3)), len(holders), len(self._machines.existing) - 1)
-        victims = source.sample(holders, count)
+        self._lose(source.sample(holders, count))
+
+    async def _strand(self, source: random.Random) -> None:
+        """Leave several survivors without a quorum, so that a recovery makes reserves of all but one."""
+        shard = source.choice(await self._leaders()).id
+        await self._stage.demote_followers(shard)
+        self._lose([(await self._stage.leader(shard)).name])
+
+    def _lose(self, victims: list[NodeId]) -> None:
         if self._strikes.is_repairable([node for node in self._machines.existing if node.name not in victims]):
             self._stage.destroy(*victims)
             self._lost += victims
+
+    async def _stop(self, fault: Callable[[ShardReplica, random.Random], Awaitable[None]], source: random.Random) -> None:
+        replicas = [each for each in self._replicas if each.id != SYSTEM_SHARD and each.raft.configuration.voters]
+        # Faults on several nodes would leave no quorum for the later steps.
+        if replicas := [each for each in replicas if each.node == self._stops.last_node] or replicas:
+            await fault(source.choice(replicas), source)
+
+    async def _restart(self, source: random.Random) -> None:
+        if source.random() < 0.6:
+            self._stops.remove_causes()
+        if names := [each.node for each in self._replicas if each.health.halted] or self._reachable:
+            self._stage.restart(source.choice(names))
 
     # -- the operator ------------------------------------------------------------------------------------------------
 
     async def _recover(self, source: random.Random) -> None:
         self._operator.impatience = source.choice((0.0, 0.0, 0.3))
         self._stage.end_partitions()
+        completed = self._world.marks["recoveries"]
         while self._lost and self._machines.existing:
             await asyncio.sleep(RETRY_S)
             with suppress(NodeAlive):
-                if await self._operator.recover_anyway(",".join(self._lost)):
-                    self._lost.clear()
-                return
+                if not await self._operator.recover_anyway(",".join(self._lost)):
+                    return
+            if self._world.marks["recoveries"] > completed:  # otherwise the operator has only restarted a node
+                self._lost.clear()
+
+    async def _interrupt(self, source: random.Random) -> None:
+        steps = self._operator.recovery_steps + source.randint(1, 6)
+        with self._recovering(source) as command:
+            await until(lambda: command.done() or self._operator.recovery_steps >= steps, every_s=WATCH_S)
+            await asyncio.sleep(source.uniform(0.0, 0.03))
+            if source.random() < 0.5:
+                await self._restart(source)
+                await asyncio.wait([command])
+
+    async def _lose_source(self, source: random.Random) -> None:
+        def sources() -> list[NodeId]:
+            return [
+                each.node
+                for name in self._reachable
+                for shard in sorted(self._world.nodes[name].core.recovery.reserved)
+                for each in self._replicas
+                if each.id == shard and each.node != name and each.leads
+            ]
+
+        with self._recovering(source) as command:
+            await until(lambda: command.done() or bool(sources()), every_s=WATCH_S)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(until(lambda: bool(sources()), every_s=WATCH_S), RETRY_S)
+        if found := sources():
+            self._lose([source.choice(found)])
+            self._world.marks["sources_lost"] += 1
+
+    @contextmanager
+    def _recovering(self, source: random.Random) -> Iterator[asyncio.Task[None]]:
+        """Run a recovery in the background, and interrupt it on exit."""
+        command = self._world.loop.begin(self._perform(Step(Action.RECOVER, source.getrandbits(32))))
+        try:
+            yield command
+        finally:
+            command.cancel()
 
     async def _join(self, source: random.Random) -> None:
         while not self._lost and self._machines.existing and await self._operator.add_node():  # noqa: ASYNC110

@@ -73,6 +73,11 @@ PREPARATIONS = {
     Action.RETAIN: 2,
 }
 """The weights of the actions between the losses of a composed run."""
+STOPS = (Action.HALT, Action.HALT, Action.CORRUPT_LOG, Action.CORRUPT_DOCUMENT)
+STOPPING = 0.5
+"""The fraction of composed seeds that stop replicas."""
+PINNED_WITHOUT_STOPS = frozenset({7870066, 7870072, 7870148, 7871067, 7871109, 7871120, 7873059})
+"""The regression seeds that reach their bugs only if no replica is stopped."""
 
 
 def draw_disasters(seed: int, episode: str = "") -> Scenario:
@@ -123,6 +128,40 @@ def draw_episode(episode: str, seed: int) -> Scenario:
 
 def draw_composed(seed: int) -> Scenario:
     """Generate a scenario that composes disasters from small actions."""
+    scenario, source = draw_without_stops(seed), Streams(seed).named("composed/stops")
+    if seed in PINNED_WITHOUT_STOPS or source.random() >= STOPPING:
+        return scenario
+    assert scenario.disasters is not None
+    steps = tuple(_with_stops(scenario.disasters.steps, source))
+    # Only the reads after the repair show what a recovery has lost.
+    return replace(scenario, disasters=replace(scenario.disasters, steps=steps, repaired=True))
+
+
+def _with_stops(steps: tuple[Step, ...], source: random.Random) -> Iterator[Step]:
+    """Yield the steps up to the last recovery, with replicas stopped before splits and losses, and with disrupted recoveries."""
+
+    def sometimes(chance: float, *actions: Action) -> list[Step]:
+        return [Step(action, source.getrandbits(32)) for action in actions] if source.random() < chance else []
+
+    last = max(place for place, step in enumerate(steps) if step.action is Action.RECOVER)
+    has_split = False
+    for step in steps[: last + 1]:
+        if step.action is Action.SPLIT:
+            yield from sometimes(0.15 if has_split else 0.8, source.choice(STOPS))
+            has_split = True
+        if step.action is Action.DESTROY:
+            yield from sometimes(0.2 if has_split else 1.0, source.choice(STOPS), Action.WRITE)
+            yield from sometimes(0.25, Action.STRAND, Action.LOSE_SOURCE) or [step, *sometimes(0.2, Action.LOSE_SOURCE)]
+            yield from sometimes(0.35, Action.INTERRUPT)
+            yield from sometimes(0.4, source.choice((Action.RESTART, Action.CORRUPT_LOG, Action.CORRUPT_DOCUMENT)))
+            has_split = False
+        elif step.action is not Action.CUT_OFF or source.random() < 0.5:  # a partition and a stop often leave no quorum
+            yield step
+    yield from [*sometimes(0.5, Action.WRITE), *sometimes(0.2, Action.CORRUPT_LOG), *sometimes(0.5, Action.RESTART)]
+
+
+def draw_without_stops(seed: int) -> Scenario:
+    """Generate a composed scenario in which no replica is stopped."""
     source = Streams(seed).named("composed")
     steps = tuple([Step(action, source.getrandbits(32)) for action in _draw_actions(source)])
     rules = replace(RULES, dead_after_ms=COMPOSED_DEAD_AFTER_MS)

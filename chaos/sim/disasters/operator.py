@@ -55,6 +55,7 @@ class DisasterOperator:
 
     bundles: the code whose source the operator has.
     repairs: how many remedial commands the operator has started.
+    recovery_steps: how many steps all recoveries have reported as done.
     healthy_ms: the start time of the last poll that found the cluster healthy.
     trouble: the findings of the last poll, and the last error from a command.
     present: whether the operator is polling.
@@ -69,9 +70,11 @@ class DisasterOperator:
         self._lacks_copies = False
         self._refused_bucket: Bucket | None = None
         """The bucket that a recovery rejected, with the advice to omit `--archive`."""
+        self._restarted_for: set[str] = set()
+        """The errors whose advice to restart a node was followed. If one recurs, the operator gives up that node's copy."""
         self.present = True
         self.impatience = world.plan.impatience
-        self.repairs = 0
+        self.repairs = self.recovery_steps = 0
         self.healthy_ms = 0.0
         self.trouble = self._error = ""
         self._remedies: dict[str, Remedy] = {
@@ -79,6 +82,7 @@ class DisasterOperator:
             r"moot shards recover --shard (\d+)": lambda shard: self.recover("", frozenset({ShardId(int(shard))})),
             r"moot shards isolate (\d+) (\d+) (\d+)": self.isolate,
             r"^restart (\w+)": self._restart,
+            r"^no other voter can rebuild it": self._abandon_cluster,
             r"moot space restore-code": self._restore_code,
             r"moot backup release": self._release,
             r"moot node invite": self.add_node,
@@ -132,18 +136,23 @@ class DisasterOperator:
         except NothingSurvives as error:
             # A recovery must succeed once this cluster's own archive has been complete.
             if "moot backup restore" in error.message and self._world.archives.complete_cluster != self._machines.cluster:
-                self._types("moot stop")
-                self._machines.destroy(self._machines.existing)
-                return True
+                return await self._abandon_cluster()
             advice = re.search(r"stop (\S+) and run: moot shards recover --lost ([\w,]+)", error.message)
             if advice is None:
                 raise
         self._types(f"moot stop {advice[1]}")
         self._machines.destroy([self._world.nodes[NodeId(name)] for name in advice[1].split(",")])
-        while True:
+        while self._machines.existing:
             await asyncio.sleep(LOOK_S)
             with suppress(NodeAlive):
                 return await self.recover_anyway(advice[2], skip=skip)
+        return True
+
+    async def _abandon_cluster(self) -> bool:
+        """Stop all nodes. The next poll restores the archive."""
+        self._types("moot stop")
+        self._machines.destroy(self._machines.existing)
+        return True
 
     async def recover(self, names: str, only: frozenset[ShardId] = frozenset(), *, skip: bool = False) -> bool:
         """Run `moot shards recover`, and return whether there was anything to do. The command's errors propagate.
@@ -169,7 +178,9 @@ class DisasterOperator:
             missing = error.details["missing"]
             return bool(missing) and await self.recover(",".join([*sorted(lost), *missing.split(", ")]), only, skip=skip)
         except NothingSurvives as error:
-            if advice := re.search(r"(\w+) has more of shard .*: restart it|To keep it, restart (\w+)", error.message):
+            advice = re.search(r"(\w+) has more of shard .*: restart it|To keep it, restart (\w+)", error.message)
+            if advice and error.message not in self._restarted_for:
+                self._restarted_for.add(error.message)
                 return await self._restart(advice[1] or advice[2])
             if uses_archive or not work.archives:
                 raise
@@ -191,6 +202,8 @@ class DisasterOperator:
             await work.carry_out(plan, REASON, self._step_done)
         finally:
             world.journals.excuse_payments()
+        for each in plan.shards if world.plan.steps else ():  # in other runs, a disaster may already have destroyed the shard
+            self._check_loaded(each)
         world.marks["recoveries"] += 1
         world.marks.update(f"recovered_from_{each.origin}" for each in plan.shards)
         world.marks.update("ranges_ceded" for each in plan.shards if each.cessions)
@@ -216,8 +229,16 @@ class DisasterOperator:
             if name in order.rebuilt and other.stored.lacking is None and gap.first < min(gap.last, other.applied):
                 raise Violation("losses", f"the operator was not told that shard {order.shard} loses the history on {name}")
 
+    def _check_loaded(self, order: ShardRecovery) -> None:
+        """Fail if a recovery has succeeded without creating a shard that it planned to load."""
+        replicas = [each for node in self._machines.existing if node.up for each in node.core.replicas.values()]
+        starts = {each.shard.start for each in replicas}
+        if order.origin in (Origin.ARCHIVE, Origin.RESERVE) and order.start not in starts:
+            raise Violation("losses", f"a recovery has succeeded without loading shard {order.shard} from the {order.origin}")
+
     def _step_done(self, step: str) -> None:
         self._world.note("operator", "done", step)
+        self.recovery_steps += 1
         if self._source.random() < self.impatience:
             raise Interrupted
 

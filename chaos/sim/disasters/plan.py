@@ -164,6 +164,13 @@ class Action(Enum):
     JOIN = "the operator replaces destroyed nodes"
     RETAIN = "retention runs on a copy of the archive"
     RESTORE = "the cluster is destroyed and restored"
+    HALT = "a command halts one replica"
+    CORRUPT_LOG = "a replica's vote or one of its entries is corrupted"
+    CORRUPT_DOCUMENT = "a replica's checkpoint of a document is corrupted"
+    RESTART = "a node restarts, and the cause of its halts may be gone"
+    STRAND = "a shard's followers become learners, and its only voter is destroyed"
+    INTERRUPT = "a recovery is interrupted, or a node restarts during it"
+    LOSE_SOURCE = "a recovery's source is destroyed once another node has a reserve"
 
     @property
     def mark(self) -> str:
