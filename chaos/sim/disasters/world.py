@@ -160,7 +160,8 @@ class DisasterWorld(World):
         return self.machines, self.journals, self.owners, self.traces
 
     def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
-        return self.network.send(node.name, receiver, lane, frame, orderly=True)
+        # A replica that was reopened under a new ID acknowledges archived entries to its old ID. The real transport drops that.
+        return receiver != node.name and self.network.send(node.name, receiver, lane, frame, orderly=True)
 
     def stepped(self, node: SimulatedNode) -> None:
         """Skip the consensus checker, because a recovery discards committed entries."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from chaos.sim.batch import COMPOSED
+from chaos.sim.disasters.draw import STOPS, draw_without_stops
 from chaos.sim.disasters.plan import Action
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
@@ -17,6 +18,14 @@ FRESH_SEEDS = 20
 
 def test_the_seeds_draw_every_action():
     assert {step.action for seed in range(30) for step in COMPOSED.draw(seed).disasters.steps} == set(Action)
+
+
+def test_many_seeds_stop_a_replica_before_a_split_and_a_loss():
+    def has_sequence(seed):
+        actions = (step.action for step in COMPOSED.draw(seed).disasters.steps)
+        return any(action in STOPS for action in actions) and Action.SPLIT in actions and Action.DESTROY in actions
+
+    assert sum(map(has_sequence, range(100))) >= 20
 
 
 @pytest.mark.slow
@@ -35,6 +44,10 @@ FOUND = {
     7871109: "a child that survived the loss of its split counted as abandoned, which left its range without a source",
     7871120: "the checker missed a gap that a leader had reported until it lost its quorum",
     7873059: "`--latest` preferred a recovered shard's stale copy of a range to the longer log from which it had forked",
+    7900012: "the simulated operator ignored the advice to restore a cluster whose only voter had a corrupt document",
+    7900016: "the simulated operator restarted a node with a corrupt document forever",
+    7900043: "the simulated network raised an exception for a frame that a node sent to itself",
+    7900054: "a recovery succeeded without loading a child whose parent had halted before the split",
 }
 """The regression seeds, each with the bug that it found."""
 
@@ -61,7 +74,7 @@ def test_a_regression_seed_passes(seed):
 )
 def test_a_planted_bug_is_found(monkeypatch, owner, name, result, first, violation):
     monkeypatch.setattr(owner, name, lambda *arguments, **options: result)
-    assert any(violation in run(COMPOSED.draw(seed)).violation for seed in range(first, first + 60))
+    assert any(violation in run(draw_without_stops(seed)).violation for seed in range(first, first + 60))
 
 
 @pytest.mark.slow
@@ -74,4 +87,4 @@ def test_an_ignored_dispute_is_found(monkeypatch):
         found.disputed.clear()
 
     monkeypatch.setattr(catalog, "_compare_doubles", compare_and_forget)
-    assert "corruption makes" in run(COMPOSED.draw(7875012)).violation
+    assert "corruption makes" in run(draw_without_stops(7875012)).violation
