@@ -138,7 +138,7 @@ def draw_composed(seed: int) -> Scenario:
 
 
 def _with_stops(steps: tuple[Step, ...], source: random.Random) -> Iterator[Step]:
-    """Yield the steps up to the last recovery, with replicas stopped before splits and losses, and with disrupted recoveries."""
+    """Yield the steps up to the last recovery, adding stops before splits and losses, and faults during recoveries."""
 
     def sometimes(chance: float, *actions: Action) -> list[Step]:
         return [Step(action, source.getrandbits(32)) for action in actions] if source.random() < chance else []

@@ -79,7 +79,7 @@ class DisasterOperator:
         self.trouble = self._error = ""
         self._remedies: dict[str, Remedy] = {
             r"moot shards recover --lost (\S+)": self.recover_anyway,
-            r"moot shards recover --shard (\d+)": lambda shard: self.recover("", frozenset({ShardId(int(shard))})),
+            r"moot shards recover --shard (\d+)": self._recover_shard,
             r"moot shards isolate (\d+) (\d+) (\d+)": self.isolate,
             r"^restart (\w+)": self._restart,
             r"^no other voter can rebuild it": self._abandon_cluster,
@@ -147,6 +147,20 @@ class DisasterOperator:
             with suppress(NodeAlive):
                 return await self.recover_anyway(advice[2], skip=skip)
         return True
+
+    async def _recover_shard(self, shard: str) -> bool:
+        """Recover a shard although no node is lost, without `--archive` if the command rejects that."""
+        only = frozenset({ShardId(int(shard))})
+        try:
+            return await self.recover("", only)
+        except InvalidRequest as error:
+            if "omit --archive" not in error.message:
+                raise
+        refused, self._refused_bucket = self._refused_bucket, self._world.stores.bucket
+        try:
+            return await self.recover("", only)
+        finally:
+            self._refused_bucket = refused
 
     async def _abandon_cluster(self) -> bool:
         """Stop all nodes. The next poll restores the archive."""
