@@ -123,16 +123,16 @@ class DisasterOperator:
         self.repairs += 1
         self._world.note("operator", "types", command)
 
-    async def recover_anyway(self, names: str, *, skip: bool = False) -> bool:
+    async def recover_anyway(self, names: str, only: frozenset[ShardId] = frozenset(), *, skip: bool = False) -> bool:
         """Like `recover`, but on failure, follow the advice to give up damaged objects or a running node's replica."""
         try:
-            return await self.recover(names, skip=skip)
+            return await self.recover(names, only, skip=skip)
         except QuorumStands:
             return False  # the shard was only electing its leader
         except ArchiveDamaged:
             if skip:
                 raise
-            return await self.recover_anyway(names, skip=True)
+            return await self.recover_anyway(names, only, skip=True)
         except NothingSurvives as error:
             # A recovery must succeed once this cluster's own archive has been complete.
             if "moot backup restore" in error.message and self._world.archives.complete_cluster != self._machines.cluster:
@@ -152,13 +152,13 @@ class DisasterOperator:
         """Recover a shard although no node is lost, without `--archive` if the command rejects that."""
         only = frozenset({ShardId(int(shard))})
         try:
-            return await self.recover("", only)
+            return await self.recover_anyway("", only)
         except InvalidRequest as error:
             if "omit --archive" not in error.message:
                 raise
         refused, self._refused_bucket = self._refused_bucket, self._world.stores.bucket
         try:
-            return await self.recover("", only)
+            return await self.recover_anyway("", only)
         finally:
             self._refused_bucket = refused
 
