@@ -290,6 +290,51 @@ async def only_voter_loses_tail(stage: Stage) -> None:
         await stage.write(KEYS[1:2])
 
 
+async def only_voter_beside_learners(stage: Stage) -> None:
+    """A shard's only voter cannot read its Raft vote. Its learners have the same entries, and no node is lost."""
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    stage.expect_no_loss()
+    await stage.demote_followers(FIRST)
+    await _restart_after(stage, lambda: _damage(stage, Family.META, keys.shard_meta(FIRST, keys.SHARD_HARD_STATE)))
+    await stage.housekeep()
+    if error := await stage.try_recovery(only=[FIRST]):
+        raise Violation("repairs", f"the only voter of shard {FIRST} cannot be recovered: {error.message}")
+
+
+async def copy_behind_checkpoint(stage: Stage) -> None:
+    """The source's log ends before one of its checkpoints. The missing entries survive on a replica that cannot serve."""
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    first_unsaved = await _save_one_record_ahead(stage)
+    stage.destroy(N3)
+    await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
+    other = stage.world.nodes[N2]
+    other.ask(lambda core, now_ms: core.replicas[FIRST].found_unreadable("a simulated corruption", core._turn))
+    await stage.housekeep()
+    last = other.core.replicas[FIRST].raft.last_index
+    if FIRST not in stage.world.nodes[N1].core.replicas:  # under some random limits, the entry was already truncated
+        for each in (await stage.dry_run(N3, only=frozenset())).shards:
+            if each.shard == FIRST and each.kept[1] < last and N2 not in each.forfeited:
+                raise Violation("losses", f"a recovery deletes the entries up to {last} on {N2} without --give-up")
+
+
+async def rerun_behind_checkpoint(stage: Stage) -> None:
+    """A recovery is interrupted. The source's log then loses entries, but one checkpoint includes the last of them."""
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    first_unsaved = await _save_one_record_ahead(stage)
+    stage.destroy(N2, N3)
+    await _restart_after(stage, lambda: None)  # so that no later checkpoint includes these entries
+    last = stage.world.nodes[N1].core.replicas[FIRST].raft.last_index
+    await stage.interrupt_recovery(SYSTEM_SHARD, N2, N3)
+    await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
+    await stage.leader(SYSTEM_SHARD)
+    plan = await stage.dry_run(N2, N3, only=frozenset())
+    if any(each.shard == FIRST and each.kept[1] < last for each in plan.shards) and not plan.lowered:
+        raise Violation("losses", f"a rerun loses the entries from {first_unsaved} without --accept-less")
+
+
 async def _recover_from_learners(stage: Stage) -> tuple[asyncio.Future[Any], NodeId, NodeId]:
     """Make N3 the only voter, destroy it, and start a recovery.
 
