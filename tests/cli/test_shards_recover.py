@@ -80,6 +80,20 @@ async def test_without_a_terminal_a_repeated_recovery_keeps_no_less_than_was_agr
     assert (done.code, len(carried_out)) == ((Exit.REFUSED, 0) if refused else (Exit.DONE, 1)), done.err
 
 
+async def test_in_a_terminal_a_repeated_recovery_without_lost_nodes_asks_before_it_keeps_less(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: plan)
+    monkeypatch.setattr(shards_recover, "in_terminal", lambda: True)
+    monkeypatch.setattr("typer.confirm", lambda *_, **__: False)
+    replica = {"shard_id": 1, "voters": ["n1"], "last_index": 3, "detached": True}
+    survey = {"node_id": "n1", "replicas": [replica], "ceilings": {"term": 1}, "agreed": [{"shard_id": 1, "last_index": 4}]}
+    node.answers |= {"GetStatus": [{"node_id": "n1"}], "SurveyReplicas": [survey]}
+    command = ("shards", "recover", "--unsafe", "--shard", "1", "--reason", "a corrupt log", "--address", node.address)
+    done = await asyncio.to_thread(called, *command, cwd=tmp_path)
+    assert (done.code, "cancelled" in done.err) == (Exit.REFUSED, True), done.err
+
+
 @pytest.mark.parametrize("flags", [(), ("--give-up",)])
 async def test_a_newer_copy_that_cannot_be_used_must_be_given_up(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...]
