@@ -247,6 +247,11 @@ def _check_only_voters(shards: Sequence[ShardRecovery], sources: Sources) -> Non
     for each in shards:
         if each.origin is Origin.ARCHIVE:
             raise InvalidRequest(f"the archive can replace shard {each.shard} only if a node is lost: omit --archive")
+        if each.origin is Origin.SURVIVOR and len(each.voters) == 1 and each.source not in each.voters:
+            raise InvalidRequest(
+                f"{each.source} has a better copy of shard {each.shard} than its only voter. To continue from that copy, "
+                f"{sources.stopping(each.voters)} --dry-run. That also gives up all other replicas on {each.voters[0]}"
+            )
         if each.origin is Origin.NOTHING or each.voters != (each.source,):
             raise InvalidRequest(
                 f"shard {each.shard} cannot be recovered without --lost, because it has no sole voter to recover from: name "
@@ -265,5 +270,10 @@ def _check_lost(
         if hearing and node not in begun:
             who = "it is responding" if node in hearing else f"{', '.join(hearing)} can still reach it"
             raise NodeAlive(f"{node} is not lost: {who}", node=node)
+    if fenced := sorted(begun.intersection(survey.node for survey in survivors)):  # it must not count toward a quorum
+        names = ", ".join(fenced)
+        raise InvalidRequest(
+            f"an earlier recovery has permanently fenced {names}: use --lost {','.join(sorted(lost.union(fenced)))}"
+        )
     if not survivors:
         raise NothingSurvives("every responding node is declared lost")

@@ -14,8 +14,15 @@ from typing import NamedTuple
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.placement.recovery_plan import Origin, ShardRecovery
-from cluster.placement.recovery_sources import Sources, forfeiting, forfeiting_ceded, forfeiting_history, forfeiting_second
-from cluster.placement.surveys import Continuations
+from cluster.placement.recovery_sources import (
+    Sources,
+    forfeiting,
+    forfeiting_ceded,
+    forfeiting_history,
+    forfeiting_second,
+    warned_of_corrupt_log,
+)
+from cluster.placement.surveys import Continuations, StoredCopy
 
 
 class _Copy(NamedTuple):
@@ -44,6 +51,8 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
                 by_id[each.shard] = forfeiting(by_id[each.shard], stored.node, stored.replica)
             else:
                 by_id[each.shard] = forfeiting_history(by_id[each.shard], stored.node)
+        for each in continuations.replacing(stored):
+            by_id[each.shard] = _naming_later_entries(by_id[each.shard], stored)
     for node, worse in sources.doubled:  # even if both seem intact, because corruption may be found after the plan
         order = by_id.get(worse.shard)
         if order is not None and node not in (order.source, *order.forfeited):
@@ -61,6 +70,23 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
             seen.add((copy.shard, copy.node))
             by_id[order.shard] = _warned(order, copy)
     return tuple(by_id.values())
+
+
+def _naming_later_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRecovery:
+    """Return `order` with a warning if a copy of its log has later entries that a comparison of extents does not show.
+
+    The source's extent may stem from a single checkpoint, and the copy's extent omits whatever follows a corrupt entry.
+    """
+    replica, log = copy.replica, order.log_extent
+    is_split_off = any(each.at <= order.start and each.index <= log.index for each in (*order.splits, *replica.splits))
+    if copy.start != order.log_start or replica.loaded or is_split_off:
+        return order
+    if replica.line == log.line and replica.damaged_through > log.index:
+        order = warned_of_corrupt_log(order, copy.node, replica)
+    is_source = copy.node == order.source and replica.newness == (order.from_line, order.last_term, order.last_index)
+    if log != order.extent and not is_source and copy.exceeds(replace(order.continuation, extent=log)):
+        order = forfeiting(order, copy.node, replica)
+    return order
 
 
 def _copies(sources: Sources) -> Iterator[_Copy]:

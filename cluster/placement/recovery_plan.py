@@ -144,11 +144,14 @@ class ShardRecovery:
         return line, self.log_start, index
 
     @property
+    def log_extent(self) -> Extent:
+        """The end of the source's log. Unlike `kept`, it includes the entries after a halt."""
+        return Extent(self.from_line, self.last_term, self.last_index) if self.archived is None else self.archived.extent
+
+    @property
     def extent(self) -> Extent:
-        """The full extent of the source. Unlike `kept`, it includes the entries after a halt."""
-        own = Extent(self.from_line, self.last_term, self.last_index)
-        log = own if self.archived is None else self.archived.extent
-        return replace(log, index=max(log.index, self.saved))
+        """The full extent of the source. Beyond `log_extent`, it has only the commands of some documents."""
+        return replace(self.log_extent, index=max(self.log_extent.index, self.saved))
 
     @property
     def reach(self) -> Recency:
@@ -165,7 +168,8 @@ class ShardRecovery:
         """Return whether another source for the same hashes may have an entry that this one does not."""
         is_same_log = self.reach[:2] == other.reach[:2]
         ends_in_older_term = is_same_log and self.extent.term < other.extent.term < UNKNOWN_TERM
-        return self.recency < other.recency or self.reach < other.reach or ends_in_older_term
+        is_shorter = is_same_log and self.log_extent.index < other.log_extent.index
+        return self.recency < other.recency or self.reach < other.reach or ends_in_older_term or is_shorter
 
     def deletes_history_of(self, other: ShardRecovery) -> bool:
         """Return whether this deletes command history on a survivor that another plan for the same hashes keeps."""
@@ -180,7 +184,8 @@ class ShardRecovery:
         line = line_at(agreed.start, self.extent.line, self.splits) if self.log_start < agreed.log_start else self.extent.line
         if (line, self.log_start) != (told.line, agreed.log_start):
             return (line, self.log_start) < (told.line, agreed.log_start)
-        return self.extent.index < told.index or self.extent.term < told.term < UNKNOWN_TERM
+        # The earlier plan may have had all entries up to its extent, which a checkpoint ahead of the log does not replace.
+        return self.log_extent.index < told.index or self.extent.term < told.term < UNKNOWN_TERM
 
     @property
     def needs_give_up(self) -> bool:

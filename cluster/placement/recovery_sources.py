@@ -240,7 +240,7 @@ class Sources:
             end=min([replica.end, *[each.at for each in replica.splits if each.at > start]]),
         )
         if replica.damaged_through and not any(each.at <= start for each in replica.splits):
-            order = _warned_of_corrupt_log(order, copy.node, replica)
+            order = warned_of_corrupt_log(order, copy.node, replica)
         caution = f"the command history is not copied: `moot doc log` will begin after entry {replica.applied}"
         return _warned_of_outvoted(order.warned(caution), replica.outvoted)
 
@@ -252,7 +252,7 @@ class Sources:
         for node, replica in self.replicas(order.shard).items():
             # The unusable entries may include the fork of the source's timeline.
             if replica.line <= order.extent.line and replica.damaged_through > order.kept[1]:
-                order = _warned_of_corrupt_log(order, node, replica)
+                order = warned_of_corrupt_log(order, node, replica)
             if not replica.has_more_than(order.extent):
                 continue
             why = _why_unusable(replica)
@@ -452,9 +452,10 @@ def _is_majority(nodes: Iterable[NodeId], replicas: Mapping[NodeId, SurvivingRep
     return newest is not None and has_quorum(frozenset(nodes), newest.voters, newest.outgoing)
 
 
-def _warned_of_corrupt_log(order: ShardRecovery, node: NodeId, replica: SurvivingReplica) -> ShardRecovery:
-    entries = f"{replica.last_index + 1} to {replica.damaged_through}"
-    return order.warned(f"the log on {node} is corrupt: its entries {entries} are deleted")
+def warned_of_corrupt_log(order: ShardRecovery, node: NodeId, replica: SurvivingReplica) -> ShardRecovery:
+    """Return `order` with a warning about the entries that a copy has from its first corrupt one onward."""
+    caution = f"the log on {node} is corrupt: its entries {replica.last_index + 1} to {replica.damaged_through} are deleted"
+    return order if caution in order.caution else order.warned(caution)
 
 
 def _is_halt_passed(copy: StoredCopy, reserves: Iterable[StoredCopy], found: ShardRecovery | None) -> bool:
@@ -479,7 +480,9 @@ def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None
 
     def merit(node: NodeId) -> tuple[Newness, LogIndex, bool, bool, bool, NodeId]:
         replica = replicas[node]
-        return replica.newness, replica.extent.index, not replica.lacks_history, not replica.detached, node in voters, node
+        # An only voter that has lost its log is the one source that needs no lost node.
+        is_member = not replica.detached or (voters == (node,) and not replica.reserve)
+        return replica.newness, replica.extent.index, not replica.lacks_history, is_member, node in voters, node
 
     def rank(nodes: Iterable[NodeId]) -> NodeId | None:
         return max(nodes, key=merit, default=None)

@@ -248,11 +248,15 @@ class Continuations:
     def overlapping(self, start: int, end: int) -> list[Continuation]:
         return self._ranged[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
 
-    def losing(self, copy: StoredCopy) -> Iterator[Continuation]:
-        """Yield the sources that lack entries or history that a copy has, and do not name its node as forfeited."""
+    def replacing(self, copy: StoredCopy) -> list[Continuation]:
+        """Return the sources for a copy's shard and for the parts of its hash range."""
         own = self._by_id.get(copy.replica.shard)
         overlapping = self.overlapping(copy.start, copy.replica.end)
-        for each in overlapping if own is None or own in overlapping else [own, *overlapping]:
+        return overlapping if own is None or own in overlapping else [own, *overlapping]
+
+    def losing(self, copy: StoredCopy) -> Iterator[Continuation]:
+        """Yield the sources that lack entries or history that a copy has, and do not name its node as forfeited."""
+        for each in self.replacing(copy):
             if copy.node not in each.forfeited and (copy.exceeds(each) or copy.has_history_for(each)):
                 yield each
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import NothingSurvives, StaleConfiguration
+from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
@@ -202,6 +202,36 @@ def test_a_recovery_is_not_done_while_a_child_that_the_map_has_lost_waits_for_it
         plan(splits=splits)
     assert plan().done
     assert plan(splits=splits, halted_at=1).done  # waiting would not end the halt
+
+
+def test_a_plan_names_the_entries_behind_the_corruption_in_a_reserve_that_it_does_not_use() -> None:
+    child = lost_child([*live_parent(), reserve("a", 7), reserve("b", 5, damaged_through=9)])
+    assert child.source == "a"
+    assert "the log on b is corrupt: its entries 6 to 9 are deleted" in child.caution
+
+
+@pytest.mark.parametrize(("saved", "forfeited"), [(5, ()), (8, ("b",))])
+def test_a_checkpoint_ahead_of_the_log_does_not_replace_another_copy(saved: int, forfeited: tuple[str, ...]) -> None:
+    child = lost_child([*live_parent(), reserve("a", 5, saved=9), reserve("b", 0, saved=saved, unwell="a corrupt document")])
+    assert (child.source, child.forfeited) == ("a", forfeited)
+
+
+def test_a_checkpoint_ahead_of_the_log_does_not_replace_agreed_entries() -> None:
+    agreed = lost_child([unsplit("a", 9, unwell="it has halted at entry 3", halted_at=3)])
+    cut = replace(agreed, last_index=LogIndex(5), saved=LogIndex(9))
+    assert cut.keeps_less_than(agreed)
+    assert cut.falls_short_of(agreed.continuation)
+
+
+def test_a_fenced_node_that_responds_is_no_survivor() -> None:
+    with pytest.raises(InvalidRequest, match="use --lost b,lost1"):
+        lost_child([replace(unsplit("a", 5), barred=frozenset({NodeId("b")})), unsplit("b", 9)])
+
+
+def test_a_learner_that_is_ahead_of_the_only_voter_needs_that_voter_to_be_lost() -> None:
+    found = [reserve("a", 5, voters=("a",)), unsplit("b", 9, voters=("a",))]
+    with pytest.raises(InvalidRequest, match="stop a and run: moot shards recover --lost a"):
+        plan_recovery([replace(each, holders={}) for each in found], frozenset(), frozenset({PARENT}))
 
 
 def test_a_rerun_in_a_later_timeline_may_not_give_up_another_copy() -> None:

@@ -317,6 +317,7 @@ async def copy_behind_checkpoint(stage: Stage) -> None:
         for each in (await stage.dry_run(N3, only=frozenset())).shards:
             if each.shard == FIRST and each.kept[1] < last and N2 not in each.forfeited:
                 raise Violation("losses", f"a recovery deletes the entries up to {last} on {N2} without --give-up")
+        await stage.try_recovery(N3)
 
 
 async def rerun_behind_checkpoint(stage: Stage) -> None:
