@@ -22,7 +22,9 @@ from cluster.core.snapshot.transfers import TransferConfig, Transfers
 from cluster.documents.runtime import Loader
 from cluster.errors import LogLost, OperatorError, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, is_router
+from cluster.placement.recovery_sources import IDS_SKIPPED
 from cluster.raft.config import RaftConfig
+from cluster.raft.configuration import highest_of
 from cluster.router import Router
 from cluster.shard.apply.applier import ApplierDependencies, HandlerFailure
 from cluster.shard.apply.runner import RunningMarker
@@ -50,6 +52,7 @@ from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.salvage import read_salvage
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shardmap.map import MapState, ShardMap, bootstrap
+from cluster.shardmap.recoveries import recorded_system_replica
 from cluster.storage import refused_heals
 from cluster.storage.bundles import BundleStore
 from cluster.storage.engine import Batch, Engine
@@ -140,7 +143,11 @@ def open_core(around: CoreDependencies) -> NodeCore:
     barred = node_metadata.barred(around.engine)
 
     def is_recovering() -> bool:
-        return metadata.current.awaits_recovery(barred)
+        # A recovery of the system shard need not fence a node, but it always starts a new block of replica IDs.
+        own = None if system.core is None else system.core.replicas.get(SYSTEM_SHARD)
+        block = 0 if own is None else highest_of(own.raft.configuration) // IDS_SKIPPED
+        is_unrecorded = block > recorded_system_replica(metadata.current.recoveries) // IDS_SKIPPED
+        return is_unrecorded or metadata.current.awaits_recovery(barred)
 
     system_program = SystemProgram(around.loader, bundles, is_recovering)
     programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named())

@@ -770,6 +770,7 @@ _episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(rerun_episodes.rerun_wit
 _episode(quiet=True, extra_ms=10_000.0)(rerun_episodes.shard_id_without_lost_node)
 _episode(quiet=True, extra_ms=10_000.0)(rerun_episodes.shard_id_at_repeated_fork)
 _episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(rerun_episodes.archive_at_repeated_fork)
+_episode(quiet=True, extra_ms=10_000.0)(rerun_episodes.split_before_record)
 _episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_000.0)(
     upgrade_episodes.isolation_at_repeated_fork
 )

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
 from chaos.sim.disasters.strikes import until
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.errors import InvalidSplit
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
+from cluster.overview.recovery import Recovery
+from cluster.placement.recovery_plan import RecoveryPlan
 from cluster.storage import keys
 from cluster.storage.engine import Family
 
@@ -122,6 +127,34 @@ async def _recover_and_split(stage: Stage) -> ShardId:
     await until(lambda: bool(stage.world.nodes[N1].core.metadata.current.recoveries))
     stage.partition(N1)
     return await stage.split(PARENT, MIDDLE)
+
+
+async def split_before_record(stage: Stage) -> None:
+    """The only voter of shard 0 loses the entries of a split. Another split is requested before its recovery is recorded."""
+    world, node = stage.world, stage.world.nodes[N1]
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.write()
+    entry = keys.log_entry(SYSTEM_SHARD, LogIndex(node.core.replicas[SYSTEM_SHARD].raft.last_index + 1))
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.write()
+    stage.expect_no_loss()
+    node.kill(1.0)
+    if node.disk.get(Family.LOG, entry) is not None:
+        node.disk.flip_bit(Family.LOG, world.streams.named("disasters/damage"), [entry])
+    node.restart()
+    await stage.housekeep()
+    with patch.object(Recovery, "_run_rounds", lambda work, plan, reason: _recover_unrecorded(work, plan)):
+        await stage.try_recovery(only=[SYSTEM_SHARD])
+    with suppress(InvalidSplit):
+        if await stage.traffic.split(world.machines.places[0], PARENT, MIDDLE // 2) == child:
+            raise Violation("losses", f"a split reuses the ID of shard {child}")
+    await stage.try_recovery(only=[SYSTEM_SHARD])
+
+
+async def _recover_unrecorded(work: Recovery, plan: RecoveryPlan) -> None:
+    await work._bar(plan.lost, plan)
+    await work._recover(plan.next_shards)
 
 
 async def _leave_one_voter(stage: Stage) -> None:

@@ -172,8 +172,7 @@ class SystemProgram:
 
     loader: compiles a bundle before it is logged.
     bundles: the store that holds the parts of chunked bundles.
-    is_recovering: returns whether this node has fenced lost nodes for a quorum recovery that the cluster metadata does not
-    record yet.
+    is_recovering: returns whether this node knows of a quorum recovery that the cluster metadata does not record yet.
     """
 
     def __init__(self, loader: Loader, bundles: Bundles, is_recovering: Callable[[], bool] = lambda: False) -> None:
