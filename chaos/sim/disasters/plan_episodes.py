@@ -264,6 +264,43 @@ async def listed_log_missing(stage: Stage) -> None:
 async def survivor_days_behind(stage: Stage) -> None:
     """A survivor has shipped no log before its recovery. Its clock is days behind, so its log objects seem the oldest."""
     world = stage.world
+    survivor, older = await _recover_days_behind(stage)
+    objects, last = world.stores.bucket.objects, world.nodes[survivor].core.replicas[FIRST].applied
+    _check_restores(world.stores.archive_of(world.machines.cluster), last)
+    damaged = {path: objects[path][:-5] for path in stage.archived_logs(survivor) if path not in older}
+    with patch.dict(objects, older | damaged, clear=True):
+        _check_restores(world.stores.archive_of(world.machines.cluster), last)
+    world.nodes[survivor].wall_jump_ms += 3 * DAY_MS
+
+
+async def survivor_clock_corrected(stage: Stage) -> None:
+    """A shard halts before its survivor's slow clock is corrected, so only the oldest day has the log of its new timeline.
+
+    A restore must find that log, whether or not a base reveals the timeline.
+    """
+    world = stage.world
+    survivor, older = await _recover_days_behind(stage)
+    objects, last = world.stores.bucket.objects, world.nodes[survivor].core.replicas[FIRST].applied
+    stage.break_code(FIRST, survivor)
+    await stage.ship()
+    world.nodes[survivor].wall_jump_ms += 3 * DAY_MS
+    world.passed_ms += DAY_MS
+    await stage.traffic.retry_upgrades()
+    system = world.nodes[survivor].core.replicas[SYSTEM_SHARD]
+    hold, applied = system.archive, system.applied
+    await until(lambda: hold is not None and hold.archived.base >= applied)  # this shard no longer needs the oldest day
+    _check_restores(world.stores.archive_of(world.machines.cluster), last)
+    with patch.dict(objects):
+        for path in objects.keys() - older.keys():
+            if (base := parse_base_name(path.partition("/")[2])) and base.shard == FIRST:
+                del objects[path]
+        _check_restores(world.stores.archive_of(world.machines.cluster), last)
+    stage.restart(survivor)
+
+
+async def _recover_days_behind(stage: Stage) -> tuple[NodeId, dict[str, bytes]]:
+    """Recover and write on a node whose clock is three days behind. Return it, and the objects from before the recovery."""
+    world = stage.world
     await stage.complete_archive()
     survivor = min((N1, N2, N3), key=lambda name: len(stage.archived_logs(name)))
     world.passed_ms += DAY_MS
@@ -277,12 +314,7 @@ async def survivor_days_behind(stage: Stage) -> None:
     await stage.housekeep()
     await stage.write()
     await stage.ship()
-    objects, last = world.stores.bucket.objects, world.nodes[survivor].core.replicas[FIRST].applied
-    _check_restores(world.stores.archive_of(world.machines.cluster), last)
-    damaged = {path: objects[path][:-5] for path in stage.archived_logs(survivor) if path not in older}
-    with patch.dict(objects, older | damaged, clear=True):
-        _check_restores(world.stores.archive_of(world.machines.cluster), last)
-    world.nodes[survivor].wall_jump_ms += 3 * DAY_MS
+    return survivor, older
 
 
 def _check_restores(archive: Archive, last: int) -> None:
