@@ -312,7 +312,12 @@ class Reader:
         self._listed = listed + folder.names(LOGS)
         for name in names:
             folder.delete(name)
-        self.read = folder.read
+        self._folder, self._deleted = folder, names
+
+    def read(self, name: str) -> bytes:
+        if name in self._deleted:  # a listing that follows a failed read is current
+            self._listed = [each for each in self._listed if each != name]
+        return self._folder.read(name)
 
     def names(self, prefix: str) -> list[str]:
         return [name for name in self._listed if name.startswith(prefix)]
