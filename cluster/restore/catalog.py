@@ -2,8 +2,8 @@
 
 An archive grows by thousands of objects a day, and the latest state needs nothing older than the newest bases. Log objects are
 therefore read backwards, a day at a time, until every shard has a restore source without a gap
-(`cluster.restore.restore_source`). If clocks were wrong, the sequence numbers of a node's objects, or the contents of its last
-one, reveal that an older day contains newer entries.
+(`cluster.restore.restore_source`). If clocks were wrong, the sequence numbers of a node's objects, or the contents of the last
+unread one, reveal that an older day contains newer entries.
 
 Invariant: everything in the catalog has been read and matches its digest. An object that is missing, corrupt or from another
 cluster is listed in `problems` and is not used. An object that retention deletes concurrently (`cluster.archive.retention`)
@@ -482,16 +482,21 @@ def _hides_newer(names: list[str], day: str) -> bool:
 
 
 def _has_later_writer(archive: Archive, catalog: Catalog, names: list[str], day: str) -> bool:
-    """Whether some node's last object is dated `day` or earlier, but may have entries beyond those in the catalog.
+    """Whether some node's objects that are dated `day` or earlier may be newer than any in the catalog.
 
-    A shard's only voter dates its objects by its own clock, and may never have written one with a correct date.
+    A shard's only voter dates its objects by its own clock, so this compares log positions instead of dates. If the last of
+    those objects precedes the catalog in every shard's log, the node wrote it and all its predecessors earlier.
     """
     written = sorted([(found.node, found.boot, found.number, name) for name in names if (found := parse_log_name(name))])
-    last = {node: name for node, _, _, name in written}
-    ends = {shard: (number, line.logged) for (shard, number), line in sorted(catalog.lines.items()) if line.segments}
+    last = {node: name for node, _, _, name in written if _day_of(name) <= day}
+    oldest = {
+        shard: (number, min(each.last for each in line.segments))
+        for (shard, number), line in sorted(catalog.lines.items(), reverse=True)
+        if line.segments
+    }
     return any(
-        isinstance(pieces, ArchiveDamaged) or any((part.line, part.last) > ends.get(part.shard, (0, 0)) for part, _ in pieces)
-        for _, pieces in archive.logs([name for name in last.values() if _day_of(name) <= day])
+        isinstance(pieces, ArchiveDamaged) or any((part.line, part.last) > oldest.get(part.shard, (0, 0)) for part, _ in pieces)
+        for _, pieces in archive.logs(last.values())
     )
 
 

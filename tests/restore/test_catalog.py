@@ -215,7 +215,7 @@ def test_only_days_since_the_newest_bases_are_read() -> None:
     bucket.base(45, 47, shard=0, day=4)
     bucket.base(45, 47, day=4)
     assert entries(bucket.past()) == [(1, 46, 50), (1, 51, 60)]
-    assert not set(bucket.was_read) & set(names[:6]), "one day more than is needed, because clocks differ"
+    assert not set(bucket.was_read) & set(names[:5]), "one extra day and one object, because clocks differ"
 
 
 @pytest.mark.parametrize("days", [(0, 1, 2, -365), (365, 366, 367, 0)], ids=["falls behind", "was ahead"])
