@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Final
+
+FULL: Final = (errno.ENOSPC, errno.EDQUOT)
+"""An exceeded quota counts as a full disk."""
 
 
 def replace_file(path: Path, data: bytes) -> None:

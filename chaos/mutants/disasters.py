@@ -26,7 +26,7 @@ from cluster.core.replicas.survivors import Survivors
 from cluster.documents.deploy.version_check import fields_dropped
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.overview import findings, recovery, recovery_messages
+from cluster.overview import findings, recovery, recovery_messages, recovery_safety
 from cluster.placement import recovery as planner
 from cluster.placement import recovery_omissions, recovery_ranges
 from cluster.placement.recovery_plan import ShardRecovery
@@ -571,6 +571,11 @@ def padding_archived(patch: Patch) -> None:
 @mutant("a new line counts on its parent for entries that were not committed", _in("cut-before-fork"), checker="states")
 def uncommitted_entries_inherited(patch: Patch) -> None:
     patch.set(quorum_recovery, "_inherited", lambda replica: replica.raft.last_index)
+
+
+@mutant("a second recovery reuses the safety copy of the first", _in("source-lost-after-recovery"), checker="safety_copies")
+def stale_safety_copy_reused(patch: Patch) -> None:
+    patch.set(recovery_safety, "_token", lambda survey, plan: 0)
 
 
 @mutant("a base replaces a survivor before the entries after it arrive", _in("archive-lost-after-base"), checker="losses")

@@ -83,6 +83,7 @@ Clients and operators:
 
 Restoring a lost cluster:
     restoring.py            restores a new cluster from the archive of a lost one
+    safety_copies.py        the copies of its disk that a node saves before a recovery
     bare_admin.py           runs `moot shards recover` against node cores without a gateway
     lone_node.py            a node that runs alone, without faults
 

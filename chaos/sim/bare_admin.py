@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from chaos.sim.event_loop import SimulatedLoop
+from chaos.sim.safety_copies import MemorySafetyCopies
 from cluster.core.node_core import NodeCore
 from cluster.errors import Unavailable
 from cluster.gateway.admin import from_dict, to_dict
@@ -92,7 +93,8 @@ class BareWay(Way):
         loop.wake = wake
         system = SystemDocumentClient(node.core, ask, entropy=lambda size: b"")
         parts = {"core": node.core, "engine": node.engine, "loop": loop, "system_document": system}
-        return cast(AdminContext, SimpleNamespace(**parts, nodes=list, monotonic_ms=self.now_ms))
+        parts["safety_copies"] = MemorySafetyCopies(lambda: node.engine)
+        return cast(AdminContext, SimpleNamespace(**parts, nodes=list, monotonic_ms=self.now_ms, wall_ms=self.operator_ms))
 
 
 def places_of(nodes: Mapping[NodeId, BareNode], now_ms: Callable[[], float], wall_ms: Callable[[], int]) -> list[Place]:

@@ -21,12 +21,13 @@ from cluster import logs
 from cluster.cli.output import err, failure_of, report
 from cluster.command_errors import CommandFailed, Exit
 from cluster.config import NodeConfig
+from cluster.durable_files import FULL
 from cluster.errors import ClusterError, OperatorError, Overloaded, StorageDamaged, StorageError, StorageFull, Unavailable
 from cluster.logs import log_event
 from cluster.node.disk_space import reserve_bytes
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.own_folders import ONLY_OWNER
-from cluster.storage.rocks import FULL, MIB
+from cluster.storage.rocks import MIB
 
 DISK_ERRORS: Final = (*FULL, errno.EIO)
 """The errors that identify a failed disk write, which carries no file name."""

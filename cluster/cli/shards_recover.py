@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import asdict
 from functools import partial
 from typing import Annotated, Any
 
@@ -24,6 +25,7 @@ from cluster.overview import lost_code
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
+from cluster.overview.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
 from cluster.overview.rows import rows_of
 from cluster.overview.words import counted, moment, numbers
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
@@ -70,6 +72,9 @@ def recover(
     accept_less: Annotated[
         bool, typer.Option("--accept-less", help="Resume an interrupted recovery even if the new plan keeps less data.")
     ] = False,
+    no_safety_copy: Annotated[
+        bool, typer.Option("--no-safety-copy", help="Do not save a copy of each survivor's data directory first.")
+    ] = False,
     listed: Annotated[bool, typer.Option("--list", help="List earlier recoveries.")] = False,
 ) -> None:
     """Recover shards that have permanently lost their quorum. Acknowledged commands may be lost.
@@ -82,6 +87,8 @@ def recover(
     The lost nodes are fenced permanently, even if their disks are intact, and exit if they are started. The command is rejected
     without changes if a surviving node can still reach a node listed as lost, if an unreachable node is not listed, or if the
     shards still have a quorum.
+
+    Before anything changes, each survivor saves a safety copy of its data directory, and keeps it for 7 days.
 
     If the only voter of a shard has lost part of its log, no node is lost: pass --shard without --lost.
 
@@ -102,9 +109,10 @@ def recover(
     names = _named(lost, asked=dry_run or (unsafe and bool(reason)), unsafe=unsafe, needed=not shard)
     gone = frozenset(NodeId(_lost_node(name, cluster)) for name in names)
     place = ArchivePlace(archive, machine, key_file) if archive else None
+    safety = SafetyStep(_say_saved, enabled=not no_safety_copy)
     with progress("planning", None) as advance:
         open_archive = None if place is None else partial(_archive_of, place, advance)
-        work = Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), open_archive)
+        work = Recovery(addresses, gone, frozenset(map(ShardId, shard or ())), open_archive, safety)
         plan = run(work.plan(skip_unreadable=skip_unreadable, read_files=dry_run))
     for _, problem in sorted(work.problems.items()):
         _warn(f"archive: {problem}")
@@ -124,7 +132,8 @@ def recover(
         cluster.forget(plan.lost)
     erasures = [each._asdict() for each in work.lost_erasures]
     lacks = {"archive_problems": dict(work.problems), "files_unarchived": work.files_unarchived, "code_lost": work.lost_code}
-    if_json({**_row(plan, done=not dry_run), "lost_erasures": erasures, **lacks})
+    copies = [asdict(each) for each in safety.saved.values()]
+    if_json({**_row(plan, done=not dry_run), "lost_erasures": erasures, "safety_copies": copies, **lacks})
     if dry_run:
         say("\nnothing changed", hint="to run it, replace --dry-run with --unsafe --reason TEXT")
     else:
@@ -210,6 +219,9 @@ def _carry_out(work: Recovery, plan: RecoveryPlan, reason: str) -> RecoveryPlan:
     """Execute the plan. Raises CommandFailed."""
     try:
         return run(work.carry_out(plan, reason, lambda step: say(styled("  done", "green") + f"  {step}")))
+    except SafetyCopyFailed as error:
+        remedy = "fix the cause and repeat the command; or copy the survivors' data directories, and add --no-safety-copy"
+        raise Refused(error.message, next_step=remedy, reason=error.reason) from None
     except RecoveryInterrupted as error:
         raise CommandFailed(
             error.message, state=error.state, next_step="repeat the command to resume", reason=error.reason
@@ -280,6 +292,13 @@ def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> Non
         _warn(SETTINGS_LOST, style="")
     if offer:
         _warn("the cluster has an archive: it may still have them, and --archive STORE brings them back")
+
+
+def _say_saved(copy: SavedCopy) -> None:
+    if copy.expires_ms is None:
+        _warn(f"{copy.node_id} saves no safety copy, because it runs a release before 0.4")
+    else:
+        _warn(f"{copy.node_id} keeps a safety copy until {moment(copy.expires_ms)} UTC: {copy.path}", style="")
 
 
 def _warn(text: str, style: str = "yellow") -> None:

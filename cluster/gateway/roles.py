@@ -45,6 +45,7 @@ NEEDS: Final = {
     "SplitShard": Needs.OPERATOR,
     "SurveyReplicas": Needs.OBSERVER,
     "VerifyReplica": Needs.OBSERVER,
+    "SaveSafetyCopy": Needs.OPERATOR,
     "BarNodes": Needs.OPERATOR,
     "RecordRecovery": Needs.OPERATOR,
     "InstallCode": Needs.OPERATOR,

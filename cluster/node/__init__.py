@@ -28,6 +28,7 @@
 | `guest_spaces.py` | determines which spaces admit guests |
 | `public_pages.py` | determines which spaces may serve public pages |
 | `resource_usage.py` | measures disk and memory usage |
+| `safety_copies.py` | saves and expires the copies of the data directory from before quorum recoveries |
 | `disk_space.py` | restricts writes as the disk fills up |
 | `open_files.py` | budgets the process's file descriptors |
 | `archiving.py`, `object_store.py` | uploads objects to the archive; the client for its object store or directory |

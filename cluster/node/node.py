@@ -271,6 +271,7 @@ class Node:
             ),
             asyncio.create_task(members.find_others(loop.wake)),
             asyncio.create_task(self._flush_daily()),
+            asyncio.create_task(self.storage.safety_copies.expire(wall_ms)),
             asyncio.create_task(remove_empty_nodes(self.core, self.network.system_document)),
             asyncio.create_task(keep_drained(loop, lambda: members.drained, lambda: members.nodes_not_to_lead)),
             asyncio.create_task(

@@ -14,6 +14,7 @@ history.py            exports a document's history and code for replay
 links.py              diagnoses a document's links and explains missing values
 recovery.py           the procedure behind `moot shards recover`
 recovery_messages.py  converts between its types and admin.proto
+recovery_safety.py    has the survivors save safety copies first
 lost_code.py          finds code that no running node has
 restore_code.py       the procedure behind `moot space restore-code`
 readiness.py          checks whether a cluster is healthy, and waits until it is

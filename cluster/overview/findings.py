@@ -15,7 +15,7 @@ from cluster.overview.bottlenecks import failing_code, hoarding_clients, lost_pa
 from cluster.overview.halts import frozen_warnings, remedy_of, text_of
 from cluster.overview.releases import mixture, python_mixture
 from cluster.overview.slowness import long_work, slow_answers, waiting_answers
-from cluster.overview.words import counted, duration, numbers, size
+from cluster.overview.words import counted, duration, moment, numbers, size
 from cluster.shardmap.hashing import covers_all
 
 CLOCK_OFF_MS_MAX: Final = 500
@@ -109,6 +109,10 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding(
             "warning", "reserves", text, f"keep the disk of {node}: it deletes each reserve once there are two copies"
         )
+    if kept := data.get("safety_copies"):
+        text = f"safety copies from before a recovery remain on {counted(len(kept), 'node')}"
+        remedy = "to free their disk space or remove erased data sooner, delete before-recovery/ in each data directory"
+        yield _finding("note", "safety_copies", f"{text} until {moment(max(kept.values()))} UTC", remedy)
     for row in data.get("code_lost", ()):
         # Earlier code may be unused, and an error would block rolling restarts for as long as its source is not found.
         yield _finding("error" if row["current"] else "warning", "lost_code", lost_code.describe(row), lost_code.REMEDY)

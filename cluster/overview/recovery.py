@@ -31,6 +31,7 @@ from cluster.overview.recovery_messages import (
     reserve_fields,
     survey_of,
 )
+from cluster.overview.recovery_safety import SafetyCopyFailed, SafetyStep
 from cluster.overview.words import numbers
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_copies import displacing_survivors
@@ -73,6 +74,7 @@ class Recovery:
 
     only: the shards to recover, or empty for all that need it.
     open_archive: opens a cluster's archive, given the cluster ID. None disables the use of the archive.
+    safety: the step that saves the safety copies. By default, they are saved without being reported.
 
     `plan` sets these attributes:
     archives: whether the cluster has an archive that all surviving nodes still use.
@@ -88,11 +90,14 @@ class Recovery:
         lost: frozenset[NodeId],
         only: frozenset[ShardId] = frozenset(),
         open_archive: Callable[[str], Archive] | None = None,
+        safety: SafetyStep | None = None,
     ) -> None:
         self._addresses = addresses
         self._lost = lost
         self._only = only
         self._open_archive = open_archive
+        self._safety = safety or SafetyStep()
+        self._surveys: Sequence[Survey] = ()
         self._survivors: dict[str, Place] = {}
         """The nodes that responded and are not lost, by ID."""
         self._barring: set[str] = set()
@@ -202,6 +207,7 @@ class Recovery:
         barred = self._lost.union(*[survey.barred for survey in surveys])
         self._survivors = {survey.node: places[survey.node] for survey in surveys if survey.node not in barred}
         self._installed = {each.node: self._installed.get(each.node, frozenset()) for each in surveys if each.ceilings}
+        self._surveys = surveys
         return surveys
 
     async def _surveys_of(self, places: dict[str, Place]) -> list[Survey]:
@@ -270,12 +276,12 @@ class Recovery:
     async def carry_out(self, agreed: RecoveryPlan, reason: str, on_step: Callable[[str], None]) -> RecoveryPlan:
         """Execute the plan that the operator approved, and return what was done.
 
-        Raises RecoveryInterrupted, or a ClusterError if nothing has changed.
+        Raises RecoveryInterrupted, or SafetyCopyFailed or a ClusterError if nothing has changed.
         """
         self._on_step = on_step
         try:
             return await self._run_rounds(agreed, reason)
-        except ClusterError as error:
+        except (ClusterError, SafetyCopyFailed) as error:
             if not (agreed.barred or self._barring):
                 raise
             state = "the recovery is partially complete, and the lost nodes can no longer rejoin"
@@ -286,6 +292,7 @@ class Recovery:
         done = {each.shard: each for each in agreed.shards}
         while idle < IDLE_ROUNDS_MAX:
             self._begun |= {each.shard for each in plan.shards}
+            await self._safety.run(self._survivors, self._surveys, plan)  # in every round, because a node may have joined
             try:
                 await self._bar(agreed.lost, plan)
                 recovered = await self._run_round(replace(plan, dead=agreed.dead), reason)

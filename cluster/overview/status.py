@@ -128,6 +128,7 @@ async def overview_data(
         "shards_without_quorum": list(status.shards_without_quorum),
         "voters_missing": list(status.voters_missing),
         "recovery_unfinished": sorted({node for answer, _ in heard for node in answer.recovery_unfinished}),
+        "safety_copies": {each.node_id: each.safety_copies_until_ms for each, _ in heard if each.safety_copies_until_ms},
         "reserves": {answer.node_id: list(answer.shards_reserved) for answer, _ in heard if answer.shards_reserved},
         "shards_under_replicated": list(status.shards_under_replicated),
         "shards_changing": sorted({shard for answer, _ in heard for shard in answer.shards_changing}),

@@ -126,6 +126,14 @@ class MemoryEngine:
             del self._undo[: batches - self._undo_base]
             self._undo_base = batches
 
+    def checkpoint(self) -> MemoryEngine:
+        """Return an independent, durable copy with every batch written so far."""
+        copy = MemoryEngine()
+        for family, table in self._tables.items():
+            copy._tables[family].keys = table.keys.copy()
+            copy._tables[family].values = table.values.copy()
+        return copy
+
     def close(self) -> None:
         """Reject further use. Unlike a crash, closing does not lose unsynced batches."""
         if self._closed is None:

@@ -24,7 +24,6 @@ in use, too new or corrupt is not modified, except that unsynced writes may be d
 from __future__ import annotations
 
 import contextlib
-import errno
 import fcntl
 import logging
 import os
@@ -41,6 +40,7 @@ from rocksdict import (
     BlockBasedOptions,
     BottommostLevelCompaction,
     Cache,
+    Checkpoint,
     ColumnFamily,
     CompactOptions,
     DBCompressionType,
@@ -53,7 +53,7 @@ from rocksdict import (
     WriteOptions,
 )
 
-from cluster.durable_files import replace_file
+from cluster.durable_files import FULL, replace_file
 from cluster.errors import ClusterError, DirectoryInUse, Overloaded, StorageDamaged, StorageError, StorageFull, SyncFailed
 from cluster.logs import log_event
 from cluster.storage.engine import Batch, Family
@@ -78,8 +78,6 @@ RECOVERY_PAUSE_MS: Final = 1_000.0
 """The minimum interval between recoveries, which block the node. A disk may report space that this user cannot use."""
 RECOVERY_SLACK_BYTES: Final = 2 * MIB
 """Extra space for the small files that RocksDB creates when it opens a directory."""
-FULL: Final = (errno.ENOSPC, errno.EDQUOT)
-"""An exceeded quota counts as a full disk."""
 FILE_NUMBER: Final = re.compile(r"^ (\d+):", re.MULTILINE)
 """Matches the number of each table file in RocksDB's listing of a column family."""
 FORMAT_FILE = "FORMAT"
@@ -156,7 +154,7 @@ class RocksEngine:
         self._syncing = threading.Lock()
         """Held during a sync, and while the database is replaced."""
         self._reclaiming = threading.Lock()
-        """Held during a compaction by `reclaim` or `scrub`, and while the database is being closed."""
+        """Held during a compaction by `reclaim` or `scrub`, during `checkpoint`, and while the database is being closed."""
         self._reclaimer: threading.Thread | None = None
         self._reclaim_pause_ms = RECLAIM_PAUSE_MS
         self._reclaim_due_ms = 0.0
@@ -448,6 +446,23 @@ class RocksEngine:
                 self._families[family].flush(True)
         except Exception as error:
             raise _typed(error, "flush") from error
+
+    def checkpoint(self, target: Path) -> None:
+        """Create a durable copy of the store in a new directory, with every batch written before the call.
+
+        Table files are hard-linked where possible. It may run in another thread. Raises StorageFull, StorageError or OSError.
+        """
+        with self._reclaiming:
+            if self._overflow is not None:  # the copy would lack the writes in the reserve log
+                raise StorageFull(f"the disk of {self._path} is full")
+            if not self._families:
+                raise StorageError(f"{self._path} is not open")
+            self.flush()  # a checkpoint flushes too, but holds the GIL meanwhile
+            try:
+                Checkpoint(self._database).create_checkpoint(str(target))
+            except Exception as error:
+                raise _typed(error, f"create {target}") from error
+        replace_file(target / FORMAT_FILE, f"{FORMAT_VERSION}\n".encode())
 
     def begin_flush(self) -> None:
         """Start flushing all families in the background. Errors are ignored, because RocksDB flushes when it must anyway."""

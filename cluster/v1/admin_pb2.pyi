@@ -456,6 +456,7 @@ class GetStatusResponse(_message.Message):
     RECOVERY_UNFINISHED_FIELD_NUMBER: _builtins.int
     SHARDS_RESERVED_FIELD_NUMBER: _builtins.int
     CODE_LOST_FIELD_NUMBER: _builtins.int
+    SAFETY_COPIES_UNTIL_MS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -503,6 +504,8 @@ class GetStatusResponse(_message.Message):
     """The Python version of the serving node, such as 3.13.1. Empty if either the serving node or the gateway that relays the
     call runs a release before 0.4.
     """
+    safety_copies_until_ms: _builtins.int
+    """When the serving node's last safety copy (see SaveSafetyCopy) expires, in Unix milliseconds, or 0 if it has none."""
     @_builtins.property
     def shards_leaderless(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The shards for which the serving node knows no leader."""
@@ -614,10 +617,11 @@ class GetStatusResponse(_message.Message):
         recovery_unfinished: _abc.Iterable[_builtins.str] | None = ...,
         shards_reserved: _abc.Iterable[_builtins.int] | None = ...,
         code_lost: _abc.Iterable[Global___LostCode] | None = ...,
+        safety_copies_until_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -6574,6 +6578,54 @@ class ShardHolders(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ShardHolders: _TypeAlias = ShardHolders  # noqa: Y015
+
+@_typing.final
+class SaveSafetyCopyRequest(_message.Message):
+    """Request message for `AdminService.SaveSafetyCopy`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOKEN_FIELD_NUMBER: _builtins.int
+    token: _builtins.int
+    """An idempotency token. If the node has a copy with this token that is less than a day old, it returns that copy."""
+    def __init__(
+        self,
+        *,
+        token: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["token", b"token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SaveSafetyCopyRequest: _TypeAlias = SaveSafetyCopyRequest  # noqa: Y015
+
+@_typing.final
+class SaveSafetyCopyResponse(_message.Message):
+    """Response message for `AdminService.SaveSafetyCopy`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PATH_FIELD_NUMBER: _builtins.int
+    EXPIRES_MS_FIELD_NUMBER: _builtins.int
+    path: _builtins.str
+    """The directory of the copy on the node's machine."""
+    expires_ms: _builtins.int
+    """When the node deletes the copy, in Unix milliseconds."""
+    def __init__(
+        self,
+        *,
+        path: _builtins.str = ...,
+        expires_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expires_ms", b"expires_ms", "path", b"path"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SaveSafetyCopyResponse: _TypeAlias = SaveSafetyCopyResponse  # noqa: Y015
 
 @_typing.final
 class BarNodesRequest(_message.Message):

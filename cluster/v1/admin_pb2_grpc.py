@@ -105,6 +105,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.VerifyReplicaRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.VerifyReplicaResponse.FromString,
                 _registered_method=True)
+        self.SaveSafetyCopy = channel.unary_unary(
+                '/cluster.v1.AdminService/SaveSafetyCopy',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.SaveSafetyCopyRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.SaveSafetyCopyResponse.FromString,
+                _registered_method=True)
         self.BarNodes = channel.unary_unary(
                 '/cluster.v1.AdminService/BarNodes',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.BarNodesRequest.SerializeToString,
@@ -481,6 +486,14 @@ class AdminServiceServicer:
         """Checks the next part of this node's replica of a shard for corruption. A quorum recovery checks a replica in this way
         before it uses the replica as its source. If the check finds corruption, the replica stops, as it does after any corrupt
         read, and later SurveyReplicas calls report the corruption.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SaveSafetyCopy(self, request, context):
+        """Saves a safety copy of this node's data directory, which the node deletes after 7 days. A quorum recovery calls this on
+        every surviving node before it changes anything. Fails if the node's disk is full.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -963,6 +976,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.VerifyReplica,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.VerifyReplicaRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.VerifyReplicaResponse.SerializeToString,
+            ),
+            'SaveSafetyCopy': grpc.unary_unary_rpc_method_handler(
+                    servicer.SaveSafetyCopy,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.SaveSafetyCopyRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.SaveSafetyCopyResponse.SerializeToString,
             ),
             'BarNodes': grpc.unary_unary_rpc_method_handler(
                     servicer.BarNodes,
@@ -1594,6 +1612,33 @@ class AdminService:
             '/cluster.v1.AdminService/VerifyReplica',
             cluster_dot_v1_dot_admin__pb2.VerifyReplicaRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.VerifyReplicaResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SaveSafetyCopy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/SaveSafetyCopy',
+            cluster_dot_v1_dot_admin__pb2.SaveSafetyCopyRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.SaveSafetyCopyResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -483,6 +483,12 @@ def test_the_recommended_recovery_names_every_node_that_is_down(known: dict[str,
     assert advice.endswith("--lost n2,n6 --dry-run")
 
 
+def test_safety_copies_are_only_a_note() -> None:
+    (found,) = findings({**cluster_of(), "safety_copies": {"n1": 1, "n2": 86_400_000}}, 0)
+    assert found["severity"] == "note"
+    assert "on 2 nodes until 1970-01-02" in found["text"]
+
+
 def test_a_reserve_is_a_warning_to_keep_the_disk() -> None:
     (found,) = findings({**cluster_of(), "reserves": {"n1": [2]}}, 0)
     assert (found["severity"], found["text"]) == ("warning", "n1 keeps a reserve of shard 2 from before a recovery")

@@ -6,6 +6,7 @@
 | states | every state that is served once existed, even across shards | `journals.py` |
 | meanings | a position identifies only one state, and a shard ID only one range | `journals.py`, `owners.py` |
 | losses | acknowledged commands are lost only with a higher epoch, and only as announced to the operator | `journals.py` |
+| safety_copies | a recovery changes a survivor only after it has saved a copy of its data | `safety_copies.py` |
 | repairs | when the operator has finished, every shard accepts commands | `chaos/sim/disasters/run.py` |
 | archives | an archive that `moot status` reports as complete can be restored | `archives.py` |
 | archives | no new object makes a restore lose commands that the operator has not abandoned | `growth.py` |

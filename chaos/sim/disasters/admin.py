@@ -53,6 +53,7 @@ class SimulatedAdmin:
                 loop=self,
                 code=cast(CodeAnalysis, None),  # only deployments use it, and they go to the system document directly
                 engine=node.disk,
+                safety_copies=world.machines.safety_copies[node.name],
                 nodes=membership.members.node_statuses,
                 explain_node=lambda other: {},
                 system_document=membership.system_document,
@@ -99,6 +100,11 @@ class SimulatedWay(Way):
         return self.world.true_wall_ms
 
     async def call(self, place: Place, method: MethodDescriptor, request: Message, timeout_s: float) -> Any:
+        target = NodeId(place.node or place.address.partition(":")[0])
+        if method.name == "SaveSafetyCopy":  # instant and infallible, so that it does not affect the schedule of a seed
+            saved = await self.world.machines.admins[target].service.call_at(target, method.name, to_dict(request), OPERATOR)
+            return from_dict(GetMessageClass(method.output_type), saved)
+        self.world.safety_copies.called(target, method.name)
         await asyncio.sleep(LATENCY_S)
         node = self.world.nodes[NodeId(place.address.partition(":")[0])]
         if not node.up:
@@ -125,4 +131,6 @@ class SimulatedWay(Way):
             serving.cancel()
         if isinstance(outcome, ClusterError):
             raise outcome
+        if method.name == "SurveyReplicas" and outcome["ceilings"] is None:
+            self.world.safety_copies.exempt.add(target)
         return from_dict(GetMessageClass(method.output_type), outcome)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from chaos.sim.disasters.admin import SimulatedAdmin, SimulatedWay
 from chaos.sim.membership import SimulatedMembership, join, listed
 from chaos.sim.observer import Observer
+from chaos.sim.safety_copies import MemorySafetyCopies
 from chaos.sim.store import Archiving, Bucket, SimulatedStore
 from cluster.archive.objects import Download
 from cluster.config import InitialNode
@@ -43,6 +44,7 @@ class Machines(Observer):
         self.cluster = bytes(16)
         self.destroyed: set[NodeId] = set()
         self.admins: dict[NodeId, SimulatedAdmin] = {}
+        self.safety_copies: dict[NodeId, MemorySafetyCopies] = {}
         self._way = SimulatedWay((), lambda principal: {}, world=world)
         self._restores = 0
         first = tuple(listed(name) for name in world.first_names)
@@ -58,6 +60,7 @@ class Machines(Observer):
             self._known[node.name] = as_initial_nodes(nodes) or self._known[node.name]
 
         node.membership = SimulatedMembership(node, ZONE, self._known[node.name], keep)
+        self.safety_copies.setdefault(node.name, MemorySafetyCopies(lambda: node.disk))
         self.admins[node.name] = SimulatedAdmin(self.world, node, node.membership)
         self.world.stores.configure(node)
 

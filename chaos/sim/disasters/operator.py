@@ -190,6 +190,7 @@ class DisasterOperator:
             if each.keeps_unconfirmed:
                 world.journals.agreed((each.start, each.end), (each.from_line, each.commit_index), each.last_term)
         world.journals.excuse_payments()
+        world.safety_copies.began(plan)
         try:
             await work.carry_out(plan, REASON, self._step_done)
         finally:

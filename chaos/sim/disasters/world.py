@@ -10,6 +10,7 @@ from chaos.checkers.disasters.archives import Archives
 from chaos.checkers.disasters.growth import Growth
 from chaos.checkers.disasters.journals import Journals
 from chaos.checkers.disasters.owners import Owners
+from chaos.checkers.disasters.safety_copies import SafetyCopyChecker
 from chaos.checkers.disasters.targets import Targets
 from chaos.sim.disasters.machines import Machines, Stores
 from chaos.sim.disasters.operator import Interrupted
@@ -157,6 +158,7 @@ class DisasterWorld(World):
         self.archives = Archives(self)
         self.growth = Growth(self)
         self.targets = Targets(self)
+        self.safety_copies = SafetyCopyChecker(self)
         return self.machines, self.journals, self.owners, self.traces
 
     def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:

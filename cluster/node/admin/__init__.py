@@ -14,6 +14,7 @@
 | `maintenance.py` | puts one node at a time into maintenance mode |
 | `upgrade.py` | finalizes a rolling upgrade to this release |
 | `recovery.py` | recovers shards from permanent quorum loss |
+| `safety_copy.py` | saves a copy of the data directory before such a recovery |
 | `held_alarms.py` | releases the alarms and asks of a restored cluster |
 | `document_time.py` | reports and corrects document time that is ahead of the clocks |
 | `spaces.py` | deploys and rolls back the code of spaces |

@@ -24,6 +24,7 @@ from cluster.node.membership.join_server import wall_ms
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.membership.shared_secrets import SharedSecrets
 from cluster.node.peer_packets import PeerPackets
+from cluster.node.safety_copies import SafetyCopies
 from cluster.node.system_document import Ask, SystemDocumentClient
 from cluster.session.operations import Operation, Reply
 from cluster.shard.apply.applier import HandlerFailure
@@ -141,6 +142,7 @@ class AdminContext:
     loop: AdminLoop
     code: CodeAnalysis
     engine: Engine
+    safety_copies: SafetyCopies
     nodes: Callable[[], list[NodeStatus]]
     explain_node: Callable[[NodeId], Row]
     system_document: SystemDocumentClient

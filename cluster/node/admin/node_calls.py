@@ -55,6 +55,7 @@ ADDED: Final = {
         "recovery_unfinished": 3,
         "shards_reserved": 3,
         "code_lost": 3,
+        "safety_copies_until_ms": 3,
     },
     "ListNodes": {"nodes.vitals.files_short": 2, "routers": 3},
     "ListHalted": {"halted.kind": 3, "frozen": 3},

@@ -77,6 +77,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         ),
         "recovery_unfinished": sorted(core.recovery.unfinished(core.routes.is_led)),
         "shards_reserved": core.recovery.reserved,
+        "safety_copies_until_ms": max((each.expires_ms for each in context.safety_copies.existing()), default=0),
         "code_lost": _lost_code(core, principal),
         "failures_tolerated": useful.failures,
         "copies": useful.copies,

@@ -164,6 +164,7 @@ def build_gateway(
         loop=loop,
         code=services.code,
         engine=storage.engine,
+        safety_copies=storage.safety_copies,
         nodes=network.members.node_statuses,
         explain_node=network.gossip.explain,
         system_document=network.system_document,

@@ -14,6 +14,7 @@ from cluster.node.membership.cluster_file import ClusterFile
 from cluster.node.poison import PageMarker, Watchdog
 from cluster.node.power_loss import PowerLossDetector, kernel_boot_id
 from cluster.node.resource_usage import ResourceUsage, measure
+from cluster.node.safety_copies import DiskSafetyCopies
 from cluster.node.stuck_reads import StuckReads
 from cluster.storage.rocks import RocksEngine
 
@@ -37,6 +38,7 @@ class Storage:
     marker: PageMarker
     watchdog: Watchdog
     stuck_reads: StuckReads
+    safety_copies: DiskSafetyCopies
 
     @property
     def cluster_id(self) -> bytes:
@@ -55,4 +57,5 @@ def build_storage(opened: Bootstrap, guard: Guard) -> Storage:
     marker = PageMarker(path, config.poison_hook, config.halt_hook)
     watchdog = Watchdog(marker, config.watchdog_ms)
     stuck_reads = StuckReads(path, guard, was_stuck=marker.was_stuck)
-    return Storage(path, opened.cluster_file, generation, opened.engine, power, marker, watchdog, stuck_reads)
+    safety_copies = DiskSafetyCopies(path, opened.engine.checkpoint)
+    return Storage(path, opened.cluster_file, generation, opened.engine, power, marker, watchdog, stuck_reads, safety_copies)

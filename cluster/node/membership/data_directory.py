@@ -1,13 +1,14 @@
 """Opens a node's data directory, and replaces a corrupt store with an empty one.
 
-    store/          the node's database
-    store/CORRUPT   marks corruption in a table file; the next start replaces the store if other nodes have replicas
-    IDENTITY        a copy of the node's identity and boot generation, written at each boot before anything is sent
-    CLUSTER         the initial configuration and last known members; see `cluster.node.membership.cluster_file`
-    RESTORING       marks an unfinished restore; see `cluster.node.membership.restored`
-    power.json      the state for detecting power loss; see `cluster.node.power_loss`
-    secrets/        the node's credentials in a secure cluster; see `cluster.security.secrets`
-    store.damaged/  the corrupt store that was replaced, kept for inspection; there is at most one
+    store/            the node's database
+    store/CORRUPT     marks corruption in a table file; the next start replaces the store if other nodes have replicas
+    IDENTITY          a copy of the node's identity and boot generation, written at each boot before anything is sent
+    CLUSTER           the initial configuration and last known members; see `cluster.node.membership.cluster_file`
+    RESTORING         marks an unfinished restore; see `cluster.node.membership.restored`
+    power.json        the state for detecting power loss; see `cluster.node.power_loss`
+    secrets/          the node's credentials in a secure cluster; see `cluster.security.secrets`
+    store.damaged/    the corrupt store that was replaced, kept for inspection; there is at most one
+    before-recovery/  copies of this directory from before quorum recoveries; see `cluster.node.safety_copies`
 
 All shards share one write-ahead log, which includes their votes. Corruption in it therefore affects every replica on the node,
 and none of them may vote or acknowledge again. IDENTITY still has the directory's ID and boot generation, so the node starts
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
 STORE = "store"
 SECRETS = "secrets"
 DAMAGED = "store.damaged"
+SAFETY_COPIES = "before-recovery"
 CORRUPT_FILE = "CORRUPT"
 IDENTITY_FILE = "IDENTITY"
 RESTORING_FILE = "RESTORING"
@@ -57,6 +59,7 @@ NAMES = (
     STORE,
     SECRETS,
     DAMAGED,
+    SAFETY_COPIES,
     IDENTITY_FILE,
     CLUSTER_FILE,
     POWER_FILE,

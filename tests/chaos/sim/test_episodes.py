@@ -103,6 +103,7 @@ RARER = (
     "files_after_loaded_base_erased",
     "lost_tail_not_noticed",
     "refused_heal_forgotten",
+    "stale_safety_copy_reused",
     "overwritten_split_restored",
     "emptied_archive_not_noticed",
     "copied_archive_trusted",

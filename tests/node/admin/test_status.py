@@ -115,6 +115,7 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
         cast(
             AdminContext,
             SimpleNamespace(
+                safety_copies=SimpleNamespace(existing=list),
                 core=node.core,
                 security=None,
                 times=CallTimes(),

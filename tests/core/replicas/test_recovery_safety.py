@@ -1,0 +1,39 @@
+"""Tests for the precautions that a recovery takes before it changes a survivor."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from chaos.sim.bare_admin import BareWay, run_command
+from cluster.errors import NothingSurvives, StorageFull
+from cluster.overview.recovery import RecoveryInterrupted
+from cluster.overview.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
+from tests.core.recoveries import REASON, command, planned, recover, surveys
+from tests.core.replicas.test_unsurveyed import LOST, SHARD, without_majority
+
+
+def test_nothing_is_fenced_while_one_survivor_cannot_save_and_retries_repeat_their_token(monkeypatch) -> None:
+    async def full_on_n4(way, node, method, request):
+        if method == "SaveSafetyCopy":
+            if node.core.node == "n4":
+                raise StorageFull("the disk is full")
+            tokens.append(request["token"])
+        return await answer(way, node, method, request)
+
+    world, tokens, answer = without_majority(), [], BareWay._answer
+    monkeypatch.setattr(BareWay, "_answer", full_on_n4)
+    for _ in range(2):
+        with pytest.raises(SafetyCopyFailed, match=r"^n4 "):
+            recover(world, *LOST)
+        world.run(1_000)
+    assert not world.nodes["n1"].core.barred
+    assert tokens[0] == tokens[1]
+
+
+def test_a_node_of_an_older_release_is_reported_and_not_called() -> None:
+    world, reported = without_majority(), []
+    old = [replace(each, ceilings=None) for each in surveys(world, LOST)]
+    run_command(SafetyStep(reported.append).run({"n1": None}, old, planned(world, *LOST)), world.run)
+    assert reported == [SavedCopy("n1")]
