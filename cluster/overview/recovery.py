@@ -295,7 +295,7 @@ class Recovery:
             await self._safety.run(self._survivors, self._surveys, plan)  # in every round, because a node may have joined
             try:
                 await self._bar(agreed.lost, plan)
-                recovered = await self._run_round(replace(plan, dead=agreed.dead), reason)
+                recovered = await self._run_round(replace(plan, dead=agreed.dead), agreed, reason)
             except StaleConfiguration:  # a log has grown since the plan was made, or a node is not ready
                 if idle == IDLE_ROUNDS_MAX - 1:
                     raise
@@ -324,7 +324,7 @@ class Recovery:
                 self._on_step(f"{name} has fenced the lost nodes")
                 self._barring.add(name)
 
-    async def _run_round(self, plan: RecoveryPlan, reason: str) -> Sequence[ShardRecovery]:
+    async def _run_round(self, plan: RecoveryPlan, agreed: RecoveryPlan, reason: str) -> Sequence[ShardRecovery]:
         """Execute one round of the plan, and return the shards that regained a quorum."""
         if self._source is not None and not await self._check_new_loads(self._source, plan):
             return ()
@@ -346,6 +346,7 @@ class Recovery:
                 fresh = await self._settled_plan(await self._survey(), plan.line)
                 if _ranges_of(fresh) != _ranges_of(plan) or not set(fresh.unreported) <= set(plan.unreported):
                     return ()
+                fresh.check_within(agreed)  # a later plan would no longer list the recovered shards
         await self._recover(shards)
         return shards
 

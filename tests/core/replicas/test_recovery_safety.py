@@ -37,3 +37,25 @@ def test_a_node_of_an_older_release_is_reported_and_not_called() -> None:
     old = [replace(each, ceilings=None) for each in surveys(world, LOST)]
     run_command(SafetyStep(reported.append).run({"n1": None}, old, planned(world, *LOST)), world.run)
     assert reported == [SavedCopy("n1")]
+
+
+def test_a_loss_that_only_the_last_survey_shows_stops_the_recovery(monkeypatch) -> None:
+    async def step(address, method, what, **fields):
+        await real_step(address, method, what, **fields)
+        steps.append(method)
+
+    def newer_copy_after_recording(*arguments):
+        plan = real_planned(*arguments)
+        forfeited = ("n4",) if "RecordRecovery" in steps else ()
+        return replace(plan, shards=tuple(replace(each, forfeited=forfeited) for each in plan.shards))
+
+    world, steps = without_majority(), []
+    work = command(world, *LOST)
+    real_step, real_planned = work._step, work._planned
+    monkeypatch.setattr(work, "_step", step)
+    monkeypatch.setattr(work, "_planned", newer_copy_after_recording)
+    plan = run_command(work.plan(), world.run)
+    with pytest.raises(RecoveryInterrupted) as stopped:
+        run_command(work.carry_out(plan, REASON, lambda step: None), world.run)
+    assert stopped.value.reason == NothingSurvives.reason
+    assert not world.nodes["n1"].core.replicas[SHARD].serves
