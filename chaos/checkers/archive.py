@@ -4,24 +4,27 @@ A node truncates its log only up to the last archived entry. During a long outag
 unarchived entries, which leaves a gap in the archive. No other gap is allowed, even across leader changes.
 
 Code is archived before the commands that reference it, unless the node has waited `CODE_PATIENCE_MS` for it.
+An archived erasure has a marker, which a restore needs if the log entry is lost.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from chaos.checkers import erasures
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from cluster.archive.bases import decode_records
+from cluster.archive.erased import parse_erased_name
 from cluster.archive.logs import LogPart, decode_log
-from cluster.archive.names import BASES, CODE, LOGS, PACKS, parse_base_name, parse_log_name
+from cluster.archive.names import BASES, CODE, ERASED, LOGS, PACKS, parse_base_name, parse_log_name
 from cluster.core.archiving.logs import CODE_PATIENCE_MS
 from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.raft.configuration import TAG
 from cluster.raft.messages import Run
 from cluster.shard.apply.kinds import NEED_CODE
 from cluster.shard.archived import LogHold
-from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import SYSTEM_CODE
 
@@ -164,6 +167,21 @@ class Archive(Checker):
             for replica in node.core.replicas.values():
                 if replica.serves and replica.archive is not None:
                     self._check_hold(node, replica.id, replica.archive)
+        for key in self.world.erased.secrets:
+            self._check_marker(key)
+
+    def _check_marker(self, key: str) -> None:
+        """Check that an acknowledged erasure has a marker. Retries may have logged it several times."""
+        logged = {
+            place
+            for place, commands in self.world.consensus.commands.items()
+            if any((each.kind, each.space, each.key) == (CommandKind.ERASE, erasures.SPACE, key) for each in commands)
+        }
+        if any(shard in self._released_once for shard, _ in logged):
+            return  # the entry may have been dropped before its marker was uploaded
+        markers = map(parse_erased_name, self.world.archiving.store.names(ERASED))
+        if not any(marker is not None and (marker.shard, marker.entry) in logged for marker in markers):
+            raise Violation("archive", f"the erasure of {erasures.SPACE}/{key} has no marker")
 
     def _check_hold(self, node: SimulatedNode, shard: ShardId, hold: LogHold) -> None:
         """Check a leader's view of the archive, once the archive has caught up."""
