@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import (
+    ARCHIVED_ERASURES,
     ARCHIVED_HISTORY,
     ARCHIVES,
     ARCHIVES_AND_CLOCKS,
@@ -213,3 +214,8 @@ def release_forgotten(patch: Patch) -> None:
 @mutant("only the newest archived object of a document's history is read", ARCHIVED_HISTORY)
 def older_history_objects_unread(patch: Patch) -> None:
     original: Any = patch.set(archived_history, "joined", lambda names, until: original(names, until)[-1:])
+
+
+@mutant("an erasure is archived without its marker", ARCHIVED_ERASURES, checker="archive")
+def erasure_marker_not_uploaded(patch: Patch) -> None:
+    patch.set(logs, "notes_of", lambda cluster, pieces, replicas: ())

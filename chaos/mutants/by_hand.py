@@ -8,7 +8,8 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ERASURES, OPERATOR_EDITS, PURGES, THAWS
+from chaos.mutants.reach import ERASURES, ERASURES_IN_QUIET_LOGS, OPERATOR_EDITS, PURGES, THAWS
+from cluster.core.replicas.log_retention import LogRetention
 from cluster.core.replicas.purger import Purger
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import Outcome
@@ -18,6 +19,7 @@ from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.persistence import snapshot
+from cluster.shard.purging import Sweeper
 
 MUTANTS, mutant = collector()
 
@@ -162,3 +164,13 @@ def tombstones_never_purged(patch: Patch) -> None:
             original(purger, replica, kind, job)
 
     original = patch.set(Purger, "_start", start)
+
+
+@mutant("logs are truncated only when they grow, so an idle shard keeps erased commands", ERASURES_IN_QUIET_LOGS)
+def old_entries_never_expire(patch: Patch) -> None:
+    patch.set(LogRetention, "look", lambda retention, now_ms: None)
+
+
+@mutant("the command history of a deleted space stays on disk", PURGES, checker="purges")
+def deleted_space_keeps_history(patch: Patch) -> None:
+    patch.set(Sweeper, "_free", lambda sweeper, space: iter(()))

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import ARCHIVED_UPLOADS, DAMAGED_FILES, RESTORED_UPLOADS, UPLOADS
+from chaos.mutants.reach import ARCHIVED_UPLOADS, DAMAGED_FILES, RESTORED_UPLOADS, UPLOADS, UPLOADS_AND_MOVES
 from cluster.core.archiving.files import FileShipper, _Shipment
 from cluster.core.archiving.lost_files import LostFiles
+from cluster.core.files.catch_up import FileCatchUpTracker
 from cluster.core.files.fetcher import FileFetcher
+from cluster.core.files.reconciler import FileReconciler
 from cluster.shard.assembly import _Voters
 from cluster.shard.model.files import Files
 from cluster.shard.model.uploads import Uploads
@@ -89,3 +91,13 @@ def only_awaited_files_fetched(patch: Patch) -> None:
             fetcher._files.lacks_no_more(hash)
 
     original = patch.set(FileFetcher, "_begin", begin)
+
+
+@mutant("garbage collection never deletes an unreferenced file", UPLOADS)
+def unreferenced_files_kept(patch: Patch) -> None:
+    patch.set(FileReconciler, "_look_at", lambda reconciler, hashes, sparing_ms=None: iter(()))
+
+
+@mutant("a leader ignores a learner's confirmation that it has all files, so the move never ends", UPLOADS_AND_MOVES)
+def file_catch_up_never_confirmed(patch: Patch) -> None:
+    patch.set(FileCatchUpTracker, "on_reply", lambda tracker, node, item, now_ms: None)

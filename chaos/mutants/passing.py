@@ -8,6 +8,8 @@ import msgspec
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import NOTES
+from cluster.core.clients.presence import PresenceForwarder
+from cluster.core.clients.watches import Watch
 from cluster.documents.runtime import Emission
 from cluster.session.client_watch import WatchState
 from cluster.shard.apply.events import EventBuffer
@@ -59,3 +61,11 @@ def whispers_heard_by_all(patch: Patch) -> None:
         original(events, live, [msgspec.structs.replace(emission, admits=None) for emission in emitted])
 
     original = patch.set(EventBuffer, "add", add)
+
+
+@mutant("a throttled presence value is queued without a timer", NOTES)
+def throttled_cursor_never_sent(patch: Patch) -> None:
+    def wait(forwarder: PresenceForwarder, key: tuple[int, int], watch: Watch, due_ms: float) -> None:
+        forwarder._due[key] = (due_ms, watch)
+
+    patch.set(PresenceForwarder, "_wait", wait)

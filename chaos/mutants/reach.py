@@ -33,6 +33,10 @@ from cluster.shard.reads.viewers import USUAL_CROWDS
 from cluster.storage.engine import Family
 
 READS_MANY = 150
+ENTRIES_MANY = 64
+CALLS_FEW = 330
+SESSIONS_FEW = 2
+HOUR_MS = 3_600_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +91,17 @@ def _has_rivals(scenario: Scenario) -> bool:
     return reads >= READS_MANY and any(isinstance(fault, faults.LeaderCut) for fault in scenario.faults)
 
 
+def _evicts_sessions_hours_ahead(scenario: Scenario) -> bool:
+    is_ahead = any(isinstance(fault, faults.ClocksAhead) and fault.by_ms >= HOUR_MS for fault in scenario.faults)
+    return is_ahead and scenario.limits.sessions_max <= SESSIONS_FEW
+
+
+def _keeps_erased_entries(scenario: Scenario) -> bool:
+    """In other seeds, a log is usually truncated because of its length before its entries expire."""
+    limits = scenario.limits
+    return scenario.erasures and limits.checkpoints and limits.kept_entries >= ENTRIES_MANY and len(scenario.work) < CALLS_FEW
+
+
 ALL = Reach("", lambda scenario: True)
 PACED_JOINS = Reach(
     "paced heartbeats, joins", lambda scenario: bounds.PACED in scenario.bounds and scenario.nodes > scenario.limits.nodes
@@ -127,6 +142,7 @@ CLOCKS_AHEAD = Reach(
     "alarms, clocks ahead",
     lambda scenario: CLOCKS.reaches(scenario) and any(isinstance(fault, faults.ClocksAhead) for fault in scenario.faults),
 )
+EVICTIONS_HOURS_AHEAD = Reach("evicted sessions, clocks hours ahead", _evicts_sessions_hours_ahead)
 LOBBIES = Reach("lobbies", lambda scenario: any(work.space == "lobby" for work in scenario.work))
 LOBBIES_AND_LOST_STREAMS = Reach(
     "lobbies, lost streams",
@@ -179,6 +195,7 @@ BREAKS_AND_CREDIT = Reach(
 OLDER_CODE = Reach("code of release 0.2", lambda scenario: scenario.newest_code_ms is not None)
 UPLOADS = Reach("uploads", lambda scenario: scenario.uploads)
 ARCHIVED_UPLOADS = Reach("uploads, archives", lambda scenario: scenario.uploads and scenario.archive is not None)
+UPLOADS_AND_MOVES = Reach("uploads, moves", lambda scenario: scenario.uploads and MOVES.reaches(scenario))
 RESTORED_UPLOADS = Reach(
     "uploads, restores",
     lambda scenario: scenario.uploads and scenario.restored,
@@ -214,6 +231,8 @@ ARCHIVED_HISTORY = Reach("archives, old history", lambda scenario: ARCHIVES.reac
 OPERATOR_EDITS = Reach("operator edits", lambda scenario: scenario.operator_edits)
 TRANSFERS = Reach("transfers", lambda scenario: scenario.transfers)
 ERASURES = Reach("erasures", lambda scenario: scenario.erasures)
+ARCHIVED_ERASURES = Reach("erasures, archives", lambda scenario: scenario.erasures and ARCHIVES.reaches(scenario))
+ERASURES_IN_QUIET_LOGS = Reach("erasures, little truncation", _keeps_erased_entries)
 LOCAL_TIME = Reach("local time", has_local_time)
 PURGES = Reach("purges", has_purges)
 ENDINGS = Reach("endings", has_endings)

@@ -6,9 +6,18 @@ from statistics import median
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import CLOCK_JUMPS, CLOCKS, CLOCKS_AHEAD, LOCAL_TIME, LONE_ALARMS, ONE_CLOCK_AHEAD
+from chaos.mutants.reach import (
+    CLOCK_JUMPS,
+    CLOCKS,
+    CLOCKS_AHEAD,
+    EVICTIONS_HOURS_AHEAD,
+    LOCAL_TIME,
+    LONE_ALARMS,
+    ONE_CLOCK_AHEAD,
+)
 from cluster.core import clocks as clocks_module
 from cluster.core.clocks import Clocks
+from cluster.core.cluster_time import ClusterTime
 from cluster.documents.handlers.alarms import PendingHandlers
 from cluster.documents.local_time.cron import Cron
 from cluster.documents.local_time.rules import Timeline
@@ -133,3 +142,8 @@ def answered_twice(patch: Patch) -> None:
         answered.add(key)
 
     original = patch.set(PendingHandlers, "conclude", conclude)
+
+
+@mutant("cluster time decreases when the wall clocks are corrected", EVICTIONS_HOURS_AHEAD, checker="newcomers")
+def cluster_time_follows_clocks_back(patch: Patch) -> None:
+    patch.set(ClusterTime, "read", lambda time, now_ms: int(now_ms + time._clocks.agreed_ms))

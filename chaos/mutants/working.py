@@ -14,6 +14,8 @@ from cluster.documents.handlers.open_asks import OpenAsks
 from cluster.shard.proposals.ask_leases import AskLeases
 from cluster.shard.proposals.asks import Asks
 from cluster.workers import delivery
+from cluster.workers.functions import Ask
+from cluster.workers.ledger import Entry, Ledger
 
 MUTANTS, mutant = collector()
 
@@ -90,3 +92,12 @@ def collected_answer_dropped(patch: Patch) -> None:
 @mutant("workers that already wait are not told of a new ask", KIOSKS)
 def new_asks_not_announced(patch: Patch) -> None:
     patch.set(Asks, "changed", lambda queue, live, now_ms, turn: None)
+
+
+@mutant("a worker resets an ask's ledger entry at each use, and forgets the delivery in progress", KIOSKS, checker="kiosks")
+def worker_forgets_its_delivery(patch: Patch) -> None:
+    def acquire(ledger: Ledger, ask: Ask) -> Entry:
+        entry = ledger.entries[ask.id] = Entry(ask, original(ledger, ask).users)
+        return entry
+
+    original = patch.set(Ledger, "acquire", acquire)

@@ -31,6 +31,15 @@ SEEDS = {
     "ownership_assumed": 1,
     "cause_one_entry_early": 1,
     "urgent_base_not_advanced": 1,
+    "old_entries_never_expire": 114,
+    "deleted_space_keeps_history": 420,
+    "erasure_marker_not_uploaded": 224,
+    "unreferenced_files_kept": 132,
+    "file_catch_up_never_confirmed": 141,
+    "throttled_cursor_never_sent": 24,
+    "cluster_time_follows_clocks_back": 83,
+    "worker_forgets_its_delivery": 10,
+    "not_created_on_first_use": 15,
 }
 
 
