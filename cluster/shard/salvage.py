@@ -178,7 +178,7 @@ class Salvage:
         hard_state, end = HardState(Term(self.term), vote, kept), LogIndex(self.last_index + 1)
         log.persist(batch, Persist(self.term, 0, hard_state, end, [], snapshot if self._cut > log.snapshot.index else None))
         self.records.put_metadata(batch, msgspec.msgpack.encode(self._metadata))
-        if self._cut > log.snapshot.index:
+        if self._cut > self.log.snapshot.index:
             self._note_gap(batch)
         if not self.is_lossless:
             self._cut_histories(batch)

@@ -18,8 +18,10 @@ from cluster.placement.surveys import ArchivedHistory, Continuation, DocumentEnt
 from cluster.raft.events import Receive
 from cluster.raft.messages import AppendEntries, Run
 from cluster.session.operations import Kind
+from cluster.shard.archived import Archived
 from cluster.shard.messages.ready import InviteItem
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
+from cluster.shard.salvage import Salvage
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.shardmap.map import Split
 from cluster.storage import keys
@@ -153,6 +155,20 @@ def test_the_only_voter_cuts_damaged_entries_that_it_has_applied():
     restart(world, node, lambda: rot_entry(node, survivor.applied))
     assert (total(world, "a"), total(world, "b")) == (7, 5)
     assert node.core.replicas[SHARD].replica == survivor.replica
+
+
+@pytest.mark.parametrize(("through", "base", "gap"), [(-1, -1, True), (0, -1, False), (-1, 0, False)])
+def test_a_salvage_records_a_gap_if_it_truncates_unarchived_entries(through, base, gap):
+    """through, base: the archive's progress, relative to the corrupt entry."""
+    world, node, survivor = bereft()
+    survivor.checkpoint(node.core._turn)
+    survivor.stored.note_archived(Archived(0, survivor.applied + through, survivor.applied + base), node.core._turn.batch)
+    world.run(20)
+    rot_entry(node, survivor.applied)
+    salvage, batch = Salvage(node.engine, SHARD, survivor.raft.configuration), Batch()
+    salvage.write(batch)
+    node.engine.write(batch)
+    assert salvage.archived.gap is gap
 
 
 @pytest.mark.slow
