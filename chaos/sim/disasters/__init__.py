@@ -21,6 +21,7 @@ base_episodes.py       episodes in which a base counts as complete, but a restor
 copy_episodes.py       episodes in which only a replica of the parent shard has a child's range
 expiry_episodes.py     episodes in which documents with `delete_after` outlive a disaster
 file_episodes.py       episodes in which a large file could be erased or left out of the archive
+history_episodes.py    episodes in which a recovery leaves one copy of some command history
 refill_episodes.py     episodes in which a node uploads objects again that the store has lost or corrupted
 identity_episodes.py   episodes in which the archive does not belong to the running cluster
 isolation_episodes.py  episodes in which a command is isolated after the leader has run it

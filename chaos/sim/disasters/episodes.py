@@ -16,6 +16,7 @@ from chaos.sim.disasters import (
     copy_episodes,
     expiry_episodes,
     file_episodes,
+    history_episodes,
     identity_episodes,
     isolation_episodes,
     line_episodes,
@@ -575,6 +576,9 @@ _episode(nodes=4, quiet=True)(copy_episodes.source_damaged_beside_reserve)
 _episode(quiet=True)(copy_episodes.reserve_on_blank_node)
 _episode(nodes=6, quiet=True)(copy_episodes.cession_after_resuming)
 _episode(nodes=6, quiet=True)(copy_episodes.cession_of_last_history)
+_episode(nodes=4, quiet=True, extra_ms=30_000.0)(history_episodes.move_after_history_gap)
+_episode(nodes=4, quiet=True, extra_ms=30_000.0)(history_episodes.move_with_corrupt_history)
+_episode(quiet=True, extra_ms=10_000.0)(history_episodes.recovery_during_handover)
 _episode(archive=PROMPT, quiet=True)(copy_episodes.base_over_corrupt_reserve)
 _episode(archive=PROMPT, quiet=True)(copy_episodes.base_after_confirmation)
 _episode(archive=PROMPT, quiet=True)(copy_episodes.base_after_interruption)

@@ -1,0 +1,110 @@
+"""Episodes in which a recovery leaves one copy of some command history. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.strikes import LOOK_S, until
+from cluster.errors import ClusterError
+from cluster.ids import NodeId, ShardId
+from cluster.shardmap.hashing import HASH_SPACE
+from cluster.storage import keys
+from cluster.storage.engine import Family
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+    from cluster.core.node_core import NodeCore
+
+N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
+FIRST = ShardId(1)
+
+
+async def move_after_history_gap(stage: Stage) -> None:
+    """The only survivor has a gap in its command history. After the recovery, its replica is moved to another node."""
+    node, shard = stage.world.nodes[N1], await _split_off_history(stage)
+    stage.ignore_history(N1)
+    stage.postpone_rebuilds(N1)
+    node.ask(lambda core, _: core.replicas[shard].found_unreadable("asked for by the simulation", core._turn))
+    await stage.write(times=2)
+    stage.resume_rebuilds(N1)
+    await until(lambda: node.core.replicas[shard].stored.lacking is not None)
+    await stage.write()
+    await _recover_and_move(stage, shard, _rows(stage, N1, shard))
+
+
+async def move_with_corrupt_history(stage: Stage) -> None:
+    """Like `move_after_history_gap`, but the survivor's history is complete except for one corrupt row."""
+    world, shard = stage.world, await _split_off_history(stage)
+    rows = _rows(stage, N1, shard)
+    world.nodes[N1].disk.flip_bit(
+        Family.HISTORY, world.streams.named("disasters/damage"), [keys.history_shard(shard) + min(rows)]
+    )
+    await _recover_and_move(stage, shard, rows - {min(rows)})
+
+
+async def recovery_during_handover(stage: Stage) -> None:
+    """Both survivors are still handing history over to a child. The parent continues on one, and the child on the other."""
+    executors = [stage.world.nodes[name].core._splits for name in (N1, N2)]
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    await stage.housekeep()  # both followers have applied these entries
+    rows = _rows(stage, N1, FIRST)
+    for name, each in zip((N1, N2), executors, strict=True):
+        stage.ignore_history(name)
+        setattr(each, "_erase", lambda *_: None)  # noqa: B010
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    moved = {row for row in rows if keys.history_document_of(row).key in stage.keys_in(child)}
+    for shard, behind in ((FIRST, N1), (child, N2)):
+        await stage.elect(shard, N3)
+        await stage.demote_followers(shard)
+        stage.ignore_entries(behind, shard, after=stage.world.nodes[behind].core.replicas[shard].raft.last_index)
+    await stage.write()
+    await stage.housekeep()  # the other learner has received these entries
+    stage.destroy(N3)
+    await stage.try_recovery(N3)
+    await stage.housekeep()  # both have learned of the removals
+    stage.restart(N1, N2)
+    await stage.housekeep()
+    _expect_rows(stage, (await stage.leader(child)).name, child, moved)
+
+
+async def _split_off_history(stage: Stage) -> ShardId:
+    """Return a new shard with history from its parent, which later replicas cannot rebuild from the log."""
+    await stage.write(times=2)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await stage.elect(child, N2)
+    await stage.housekeep()  # the history is handed over
+    return child
+
+
+async def _recover_and_move(stage: Stage, shard: ShardId, rows: set[bytes]) -> None:
+    """Recover a shard on N1, and move it to N4. Fail unless N4 then has these history rows."""
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.add_voter(shard, N4)
+    await stage.elect(shard, N4)
+
+    def remove(core: NodeCore, now_ms: float) -> None:
+        with suppress(ClusterError):
+            core.changes.move_step(shard, N1, None, now_ms)
+
+    source = stage.world.nodes[N1].core.replicas[shard].replica
+    while (source, N1) in (leader := await stage.leader(shard)).core.replicas[shard].raft.configuration.places:
+        leader.ask(remove)
+        await asyncio.sleep(LOOK_S)
+    _expect_rows(stage, N4, shard, rows)
+    stage.restart(N1)
+
+
+def _rows(stage: Stage, name: NodeId, shard: ShardId) -> set[bytes]:
+    """Return the names of a replica's history rows."""
+    prefix = keys.history_shard(shard)
+    return {key.removeprefix(prefix) for key in stage.world.nodes[name].disk.keys(Family.HISTORY) if key.startswith(prefix)}
+
+
+def _expect_rows(stage: Stage, name: NodeId, shard: ShardId, rows: set[bytes]) -> None:
+    if missing := rows - _rows(stage, name, shard):
+        raise Violation("losses", f"shard {shard} has lost {len(missing)} of {len(rows)} history rows without a warning")
