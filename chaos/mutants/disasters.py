@@ -23,6 +23,7 @@ from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.survivors import Survivors
+from cluster.core.snapshot.history import HistoryPuller
 from cluster.documents.deploy.version_check import fields_dropped
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
@@ -367,6 +368,16 @@ def history_of_parent_ignored(patch: Patch) -> None:
 @mutant("a reserve is erased once the map shows two voters", _in("remote-voter-without-history"), checker="losses")
 def second_voter_trusted(patch: Patch) -> None:
     patch.set(SecondCopies, "is_confirmed", lambda *arguments: True)
+
+
+@mutant("a history with a gap is not copied", _in("move-after-history-gap"), checker="losses")
+def partial_history_refused(patch: Patch) -> None:
+    patch.set(HistoryPuller, "_on_offer", lambda puller, search, offered, now_ms, turn: puller._refused(search, now_ms))
+
+
+@mutant("a recovery interrupts a history handover", _in("recovery-during-handover"), checker="losses")
+def handover_interrupted(patch: Patch) -> None:
+    patch.set(Reserves, "_is_in_handover", lambda reserves, shard: False)
 
 
 @mutant("a parent that has yet to cede a range outranks its child", _in("cession-behind-halt"), checker="losses")

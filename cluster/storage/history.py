@@ -202,6 +202,13 @@ class HistoryStore:
         pairs = scan_bytes(self._engine, _HISTORY, start, prefix + b"\xff", limit_bytes)
         return [(key[len(prefix) :], keys.unseal(_HISTORY, key, value)) for key, value in pairs]
 
+    def next_name(self, after_name: bytes) -> bytes:
+        """Return the name of the next row, even if its value is corrupt, or b"" at the end."""
+        prefix = keys.history_shard(self._shard)
+        for key, _ in self._engine.scan(_HISTORY, prefix + after_name + b"\0", prefix + b"\xff", limit=1):
+            return key[len(prefix) :]
+        return b""
+
     def put_named(self, batch: Batch, name: bytes, body: bytes) -> None:
         """Store a pair that `scan_all` returned on another node. Raises InvalidName, leaving the batch unchanged."""
         keys.check_history_name(name)

@@ -84,6 +84,7 @@ _SINCE_4 = {
     "Held.reserve": "0.4.0: an older release takes a reserve for a replica that lost its log, and erases it",
     "Held.halted_at": "0.4.0: likewise",
     **dict.fromkeys(("reserve aside", "agreed plan"), "0.4.0: older releases neither read nor write them"),
+    **dict.fromkeys(("HistoryChunk.gap", "HistoryPull.partial"), "0.4.0: older releases ignore them, and copy all or nothing"),
     "SHARD_SAVED": "0.4.0: older releases neither read nor write it",
     **dict.fromkeys(("CopyQuery", "CopyReply"), "0.4.0: only with log semantics 4"),
     **dict.fromkeys(("AbortQuery", "AbortReply", "DocumentCheckpoint.aborted_ms"), "0.4.0: only with log semantics 4"),

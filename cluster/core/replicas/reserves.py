@@ -33,6 +33,7 @@ from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.placement.recovery_sources import skips_terms
 from cluster.raft.configuration import members_of
+from cluster.shard.persistence.split_data import NO_HEIR
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage
 from cluster.shardmap.map import Shard
@@ -57,11 +58,14 @@ class Reserves:
     def keep(self, shard: ShardId, term: Term) -> bool:
         """Turn a running or lost replica that a leader of `term` has removed into a reserve, if one is needed.
 
-        Returns whether it did. Otherwise nothing changes.
+        Returns whether the data must be kept. Otherwise nothing changes. During a history handover the replica keeps running,
+        and a later notice of its removal stops it.
         """
         record, replica = self._held.records[shard], self._replicas.get(shard)
         own = record.term if replica is None else replica.raft.term
         reserve = replace(record, replica=NO_REPLICA, lost=record.replica or record.lost, why=_WHY, reserve=True)
+        if replica is not None and skips_terms(own, term) and self._is_in_handover(shard):
+            return True
         if not skips_terms(own, term) or self._is_replicated(reserve):
             return False
         halted = LogIndex(0)
@@ -77,6 +81,18 @@ class Reserves:
         self._liveness.floor_term(shard, max(record.term, term))
         self._liveness.accept(shard)
         return True
+
+    def _is_in_handover(self, shard: ShardId) -> bool:
+        """Whether a local replica is handing history over to its child, or is that child.
+
+        A stopped parent hands nothing over, and a parent deletes the history of a stopped child.
+        """
+        return any(
+            shard in (parent.id, child) and self._held.records[child].replica != NO_REPLICA
+            for parent in self._replicas.values()
+            if (leaving := parent.stored.leaving) is not None and (child := leaving.heir.shard) != NO_HEIR
+            if child in self._held.records and not (leaving.waits or parent.health.damaged or parent.health.failed)
+        )
 
     def keep_lost(self, shard: ShardId) -> None:
         """Turn a lost replica whose place a split needs into a reserve, unless other voters still count on its promises."""

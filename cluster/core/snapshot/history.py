@@ -4,6 +4,9 @@ A replica can serve before it has the history. `StoredShard.lacking` durably rec
 missing. The replica asks its peers in turn, starting with the leader, until one has sent all of it. Any peer will do, because
 history is identical on all replicas.
 
+After a recovery, no peer may have all of it. The replica then copies the rows that each peer does have, because a move could
+otherwise erase their only copy. Such a partial copy does not change the range that counts as missing.
+
 Invariant: at most one request per shard and PULLS_MAX per node are outstanding. If no peer can supply the history, the replica
 retries with exponential backoff up to PAUSE_MAX_MS, which resets when a peer connects. It gives up only on history that is
 older than the retention period, because its peers have deleted that too.
@@ -14,7 +17,7 @@ from __future__ import annotations
 import heapq
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from cluster.core.containment import WorkFor
 from cluster.core.snapshot.rate_limit import AdaptiveTimeout
@@ -28,6 +31,21 @@ PULLS_MAX = 2
 PAUSE_MAX_MS = 60_000.0
 IN_VAIN_PATIENCES = 32
 """Once the backoff reaches this multiple of `patience_ms`, moves and splits stop waiting for the history."""
+PARTIAL_PATIENCES = 4
+"""Once the backoff reaches this multiple, incomplete histories are copied. That leaves several attempts before moves resume."""
+
+
+@dataclass(slots=True)
+class _PartialCopy:
+    """The progress of copying one peer's incomplete history. It is not stored, so a restart repeats the copy.
+
+    gaps: the bounds of the history that this replica and the peer were missing at the start.
+    after: the rows up to this name have arrived.
+    """
+
+    gaps: tuple[int, ...]
+    after: bytes
+    is_done: bool = False
 
 
 @dataclass(slots=True)
@@ -38,6 +56,9 @@ class _Search:
     refused: the peers that could not supply the history in this round.
     pause_ms: the delay before the next round.
     due_ms: when the next request may be sent, or infinity while a request is outstanding.
+    peers: the other members at the time of the last request.
+    copies: the partial copies, by peer.
+    copy: the partial copy that the outstanding request continues, if any.
     """
 
     replica: ShardReplica
@@ -46,6 +67,9 @@ class _Search:
     peer: ReplicaId | None = None
     refused: frozenset[ReplicaId] = frozenset()
     due_ms: float = _NEVER
+    peers: frozenset[ReplicaId] = frozenset()
+    copies: dict[ReplicaId, _PartialCopy] = field(default_factory=dict)
+    copy: _PartialCopy | None = None
 
 
 class HistoryPuller:
@@ -57,6 +81,7 @@ class HistoryPuller:
 
     def __init__(self, patience_ms: float, keep_ms: Callable[[], float] = lambda: math.inf) -> None:
         self._patience_ms = patience_ms
+        self._partial_pause_ms = min(patience_ms * PARTIAL_PATIENCES, PAUSE_MAX_MS)
         self._keep_ms = keep_ms
         self._searches: dict[ShardId, _Search] = {}
         self._asking: dict[ShardId, _Search] = {}
@@ -131,26 +156,41 @@ class HistoryPuller:
         """Store a chunk of history from a peer, and request the next one."""
         search = self._searches.get(replica.id)
         lacking = replica.stored.lacking
-        if search is None or lacking is None or search.peer != chunk.sender or lacking.after != chunk.after:
+        if search is None or lacking is None or search.peer != chunk.sender:
+            return
+        copy = search.copy
+        if chunk.after != (copy or lacking).after:
             return
         if chunk.later:
             self._hope(search)
             if not chunk.refused:
                 return
+        if not chunk.refused and (chunk.gap is None) != (copy is None):
+            return  # a late response to the other kind of request
         if chunk.last and chunk.last != lacking.last:
+            search.copy = None
             self._pull(search, now_ms, turn)  # a snapshot was installed since the request, so more is missing now
+            return
+        if chunk.refused and chunk.gap is not None:
+            self._on_offer(search, _PartialCopy((lacking.first, lacking.last, *chunk.gap), lacking.after), now_ms, turn)
             return
         # A peer that has applied a split no longer has the history of the documents that moved, and the next peer would resume
         # after them. If any is still missing here when the split is applied, the new shard fetches it (`cluster.shard.split`).
         behind_split = 0 < chunk.end < replica.cache.interval[1]
-        if chunk.refused or behind_split or replica.health.no_room or not (chunk.ended or chunk.through > lacking.after):
+        if chunk.refused or behind_split or replica.health.no_room or not (chunk.ended or chunk.through > chunk.after):
             self._refused(search, now_ms)
             return
         search.patience.answered(now_ms)
         try:
-            replica.stored.write_history(chunk.rows, chunk.through or lacking.after, turn)
+            replica.stored.write_history(chunk.rows, lacking.after if copy else chunk.through or lacking.after, turn)
         except InvalidName:
             self._refused(search, now_ms)
+            return
+        if copy is not None:
+            copy.after, copy.is_done = chunk.through, chunk.ended
+            if not copy.is_done:  # moves wait while rows arrive
+                search.pause_ms, replica.stored.asked_in_vain = self._partial_pause_ms, False
+            self._continue_copy(search, copy, now_ms, turn)
             return
         self._hope(search)
         if not chunk.ended:
@@ -164,10 +204,31 @@ class HistoryPuller:
             replica.stored.history_complete(turn)
             del self._searches[replica.id]
 
+    def _on_offer(self, search: _Search, offered: _PartialCopy, now_ms: float, turn: ReadyBuilder) -> None:
+        """Start or resume copying a peer's incomplete history, unless another peer may still supply all of it."""
+        assert search.peer is not None, "a request must be outstanding"
+        if search.pause_ms < self._partial_pause_ms:
+            self._refused(search, now_ms)
+            return
+        copy = search.copies.get(search.peer)
+        if copy is None or copy.gaps != offered.gaps:
+            copy = search.copies[search.peer] = offered
+        self._continue_copy(search, copy, now_ms, turn)
+
+    def _continue_copy(self, search: _Search, copy: _PartialCopy, now_ms: float, turn: ReadyBuilder) -> None:
+        if copy.is_done:
+            self._refused(search, now_ms)
+        else:
+            search.copy = copy
+            self._pull(search, now_ms, turn)
+
     def _ask_next_peer(self, search: _Search, now_ms: float, turn: ReadyBuilder) -> None:
         """Ask the leader first, then the other peers in order. After the last one, back off."""
         replica = search.replica
         others = [member for member, node in replica.raft.configuration.places if node != replica.node]
+        if not search.peers.issubset(others):
+            search.copies.clear()  # the rows of a removed peer may have reached the others only after they were copied
+        search.peers = frozenset(others)
         others.sort(key=lambda peer: peer != replica.raft.leader)
         search.peer = next((peer for peer in others if peer not in search.refused), None)
         if search.peer is not None:
@@ -196,11 +257,12 @@ class HistoryPuller:
         node = replica.members.node_of(peer)
         if node is not None:
             head = (replica.id, replica.replica, peer)
-            turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, lacking.after))
+            after = (search.copy or lacking).after
+            turn.send_after_sync(node, HistoryPull(*head, lacking.first, lacking.last, after, partial=search.copy is not None))
 
     def _refused(self, search: _Search, now_ms: float) -> None:
         assert search.peer is not None, "a request must be outstanding"
         search.refused |= {search.peer}
-        search.peer = None
+        search.peer = search.copy = None
         del self._asking[search.replica.id]
         self._plan(search, now_ms)

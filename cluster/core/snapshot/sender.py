@@ -324,17 +324,23 @@ class SnapshotSender:
         wanted = Lacking(pull.first, pull.last, pull.after)
         # A leader that had this history could remove this replica before it has handed the history to a split's child.
         hands_over = replica.stored.clears and not replica.health.damaged
+        own = replica.stored.lacking
+        gap = (0, 0) if own is None else (own.first, own.last)
+        can_send = not (hands_over or replica.health.damaged) and replica.settled >= wanted.last
+        if not can_send or (_overlaps(own, wanted) and not pull.partial):
+            later = hands_over or now_ms < replica.stored.inherits_until_ms
+            offer = gap if can_send else None
+            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, later=later, gap=offer))
+            return
+        read = replica.stored.read_intact_history if pull.partial else replica.stored.read_history
         try:
-            if hands_over or not _has_history(replica, wanted):
-                later = hands_over or now_ms < replica.stored.inherits_until_ms
-                turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, later=later))
-                return
-            rows, through, read_bytes = replica.stored.read_history(wanted, self._chunk_bytes)
+            rows, through, read_bytes = read(wanted, self._chunk_bytes)
         except StorageDamaged:
-            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last))
+            turn.send_bulk(node, HistoryChunk(*head, [], b"", False, True, pull.last, gap=None if pull.partial else gap))
             return
         self._bucket.charge(read_bytes, now_ms)
-        turn.send_bulk(node, HistoryChunk(*head, rows, through, not through, False, pull.last, replica.cache.interval[1]))
+        end, omitted = replica.cache.interval[1], gap if pull.partial else None
+        turn.send_bulk(node, HistoryChunk(*head, rows, through, not through, False, pull.last, end, gap=omitted))
 
     def _end(self, place: Place, now_ms: float, turn: ReadyBuilder, *, failed: bool, told: bool = False) -> None:
         transfer = self._outgoing.pop(place)
@@ -364,9 +370,6 @@ def _close(replica: ShardReplica, peer: ReplicaId, number: int, turn: ReadyBuild
         turn.send_bulk(node, SnapshotClose(replica.id, replica.replica, peer, number, False))
 
 
-def _has_history(replica: ShardReplica, wanted: Lacking) -> bool:
-    """Return whether this replica has all of the requested history: it has applied that far and has no gap in the range."""
-    own = replica.stored.lacking
-    if replica.health.damaged or replica.settled < wanted.last:
-        return False
-    return own is None or own.last <= wanted.first or wanted.last <= own.first
+def _overlaps(own: Lacking | None, wanted: Lacking) -> bool:
+    """Return whether a replica is itself missing some of the requested history."""
+    return own is not None and wanted.first < own.last and own.first < wanted.last

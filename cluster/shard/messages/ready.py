@@ -355,6 +355,8 @@ class HistoryPull(Struct, frozen=True, array_like=True, tag=18):
     """A replica's request for the document history rows from the log entries in (first, last].
 
     The response starts after the row whose stored name is `after`.
+
+    partial: whether a receiver that is missing some of these rows should send the others instead of refusing.
     """
 
     shard: ShardId
@@ -363,6 +365,7 @@ class HistoryPull(Struct, frozen=True, array_like=True, tag=18):
     first: LogIndex
     last: LogIndex
     after: bytes
+    partial: bool = False
 
 
 class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
@@ -377,6 +380,8 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
     later: whether the sender will have rows to send later. If `refused` is also set, the sender is still receiving or handing
     over history after a split. If `refused` is not set, the sender's rate limit is delaying the rows, and this chunk is only an
     interim response.
+    gap: the bounds of the history that the sender is missing, or zeros if it only has corrupt rows. It is set on the rows for a
+    partial request, and on a refusal if the sender would serve such a request.
     """
 
     shard: ShardId
@@ -390,6 +395,7 @@ class HistoryChunk(Struct, frozen=True, array_like=True, tag=21):
     last: LogIndex = LogIndex(0)
     end: int = 0
     later: bool = False
+    gap: tuple[int, int] | None = None
 
 
 MemberItem = AbsentItem | InviteItem | RemovedItem | InquiryItem | LossItem | LostItem | CopyQuery | CopyReply

@@ -298,6 +298,15 @@ class StoredShard:
         read_bytes = sum(len(name) + len(body) for name, body in looked_at)
         return rows, looked_at[-1][0] if looked_at else b"", read_bytes
 
+    def read_intact_history(self, lacking: Lacking, bytes_max: int) -> tuple[list[Piece], bytes, int]:
+        """Like `read_history`, but skip corrupt rows. Raises StorageDamaged if the storage engine cannot read a block."""
+        limit = bytes_max
+        while limit:
+            with suppress(StorageDamaged):
+                return self.read_history(lacking, limit)
+            limit //= 2
+        return [], self._history.next_name(lacking.after), bytes_max
+
     # -- receiving ---------------------------------------------------------------------------------------------------
 
     def begin(self, point: LogIndex, turn: ReadyBuilder) -> None:

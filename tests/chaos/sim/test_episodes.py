@@ -57,6 +57,8 @@ RARER = (
     "history_of_older_copy_ignored",
     "history_of_parent_ignored",
     "second_voter_trusted",
+    "partial_history_refused",
+    "handover_interrupted",
     "ceded_range_in_new_line",
     "earlier_cession_overlooked",
     "second_reserve_unnamed",
