@@ -759,6 +759,7 @@ _episode(archive=PROMPT, quiet=True)(identity_episodes.unread_foreign_archive)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.foreign_archive_lost_log)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.restored_node_lost)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True)(overlap_episodes.younger_child_at_same_hash)
+_episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True)(overlap_episodes.orphan_at_abandoned_hash)
 _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(overlap_episodes.abandoned_child_after_erasure)
 _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True, extra_ms=5_000.0)(
     overlap_episodes.abandoned_child_as_last_resort

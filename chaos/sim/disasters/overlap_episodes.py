@@ -355,6 +355,35 @@ async def younger_child_at_same_hash(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
+async def orphan_at_abandoned_hash(stage: Stage) -> None:
+    """A recovery abandons two nested splits, and the first is repeated. Only the new child archives the new timeline."""
+    world = stage.world
+    archive = world.stores.archive_of(world.machines.cluster)
+    await elect_and_archive(stage, system=N3)
+    await stage.demote_followers(SYSTEM_SHARD)
+    for name in (N1, N4, N5):
+        stage.partition(name)
+    await base_of(stage, await stage.split(await stage.split(PARENT, MIDDLE), LAST_HASH))
+    await stage.ship()
+    stage.stall_uploads(*world.names)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.add_voter(PARENT, N5)
+    await stage.write()
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.elect(child, N5)
+    stage.stall_uploads(N5, prefix=LOGS)
+    await base_of(stage, child)
+    ends = tuple([each.name.end for shard in (SYSTEM_SHARD, PARENT) for each in _bases(stage, shard) if each.name.line])
+    objects = world.stores.bucket.objects
+    delayed = {path: objects.pop(path) for path in list(objects) if path.endswith(ends)}
+    plan = plan_restore(archive, latest=True)
+    objects.update(delayed)
+    if not all(plan.pasts[each.shard].lineage.line for each in plan.others if each.end > MIDDLE):
+        raise Violation("losses", f"a restore prefers an abandoned shard to the base of shard {child}")
+    stage.resume_uploads(*world.names)
+
+
 async def abandoned_child_after_erasure(stage: Stage) -> None:
     """A parent erases a history in its abandoned child's range, and splits again. The archived map still has that child."""
     world = stage.world
