@@ -39,6 +39,7 @@ from cluster.restore import (
     fallback,
     forks,
     gaps,
+    layout,
     omissions,
     orphans,
     restore,
@@ -194,6 +195,11 @@ def inherited_erasure_overlooked(patch: Patch) -> None:
 @mutant("a restore looks for erasures under a range's new shard ID", _in("younger-child-at-same-hash"), checker="losses")
 def erasure_of_renamed_shard_overlooked(patch: Patch) -> None:
     patch.set(erased, "_pasts_by_source", lambda layout: {each.shard: layout.pasts[each.shard] for each in layout.shards})
+
+
+@mutant("an abandoned child hides the base of a younger one", _in("orphan-at-abandoned-hash"), checker="losses")
+def abandoned_child_preferred(patch: Patch) -> None:
+    patch.set(layout, "supersedes", lambda *arguments: False)
 
 
 @mutant("an abandoned child brings back what its parent erased", _in("abandoned-child-after-erasure"), checker="archives")

@@ -218,7 +218,8 @@ def _unusable(archive: Archive, catalog: Catalog, latest: Layout, metadata: Clus
     mapped = set() if metadata.shard_map is None else {each.shard for each in metadata.shard_map.shards}
     recovered_ms = max([each.at_ms for each in metadata.recoveries], default=0)
     splits = catalog.splits
-    for shard in sorted({shard for shard, _ in catalog.lines} - {SYSTEM_SHARD, *latest.sources}):
+    restored = {SYSTEM_SHARD, *latest.sources, *[each.shard for each in latest.sources.values()]}
+    for shard in sorted({shard for shard, _ in catalog.lines} - restored):
         number, line = max(catalog.lines.of(shard).items())
         is_split_off = shard in splits or shard not in catalog.divisions
         if is_split_off and (shard in mapped or line.newest_ms > recovered_ms):

@@ -27,7 +27,7 @@ from cluster.placement.surveys import ArchivedHistory
 from cluster.raft.lineage import UNFORKED
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.metadata import SystemDocument
-from cluster.restore.overlaps import Overlaps, has_taken_over
+from cluster.restore.overlaps import Overlaps, has_taken_over, supersedes
 from cluster.restore.restore_source import RestoreSource, SourceMissing, lineage_at, older_pasts, past_of
 from cluster.restore.sources import ArchivedRanges
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -171,10 +171,14 @@ def _skip_narrowed_bases(archive: Archive, catalog: Catalog, system: SystemDocum
     return skipped
 
 
-def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, int]:
+def starts_of(
+    catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardId, RestoreSource], *, rivals: bool = False
+) -> dict[ShardId, int]:
     """Return the first hash of each shard that is known from the map, from a logged split or from its own base.
 
     pasts: the restore sources of the usable shards.
+    rivals: also include a child whose base supersedes the shard at the same hash, although its split is not archived. Both
+    remain, because the child may cover only part of the other's range, and forms no consistent cut with the other's parent.
 
     A split is ignored if its parent is unknown, because a recovery may have lost the parent too. The child then needs a base.
     A split that a recovery lost may be repeated at the same hash. The later child then replaces the other, if it is usable.
@@ -194,7 +198,10 @@ def starts_of(catalog: Catalog, metadata: ClusterMetadata, pasts: Mapping[ShardI
             continue
         base = pasts[child].base if child in pasts else None
         is_orphan = child not in catalog.divisions or (child in splits and base is not None and base.name.shard == child)
-        if is_orphan and base is not None and base.end.start not in owners:
+        if not is_orphan or base is None:
+            continue
+        owner = owners.get(base.end.start)
+        if owner is None or (rivals and base.end.start > 0 and supersedes(pasts[child], pasts.get(owner))):
             parent = owners[max(start for start in owners if start < base.end.start)]
             if not _may_be_abandoned(catalog, metadata, pasts[child], parent):
                 starts[child], owners[base.end.start] = base.end.start, child

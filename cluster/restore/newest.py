@@ -7,6 +7,8 @@ A shard falls back to an earlier state, or an earlier timeline, if only that sta
     the newest source    |-- shard 1, recovered --|
     the result           |-- shard 1, recovered --|-- a child, as above --|
 
+A source also replaces the abandoned shards in its range, which remain in the layout until their parent's recovery is archived.
+
 Invariant: no hash gets an older source than it had.
 """
 
@@ -25,6 +27,7 @@ from cluster.restore.catalog import Catalog
 from cluster.restore.gaps import based_before_gaps
 from cluster.restore.layout import Layout, map_of, starts_of
 from cluster.restore.metadata import SystemDocument
+from cluster.restore.overlaps import supersedes
 from cluster.restore.restore_source import RestoreSource
 from cluster.restore.sources import ArchivedRanges
 from cluster.restore.stale import StaleCopies
@@ -48,15 +51,18 @@ def newest_sources(catalog: Catalog, system: SystemDocument, *, before_gaps: boo
     """Return the newest source of each shard in hash order. Call this before any fallback has lowered the cuts."""
     pasts, missing = catalog.pasts()
     pasts |= based_before_gaps(catalog, missing) if before_gaps else {}
-    starts = starts_of(catalog, system.metadata, pasts)
+    starts = starts_of(catalog, system.metadata, pasts, rivals=True)
     ranges, ends = ArchivedRanges(catalog, system.ranges), dict(pairwise([*sorted(set(starts.values())), HASH_SPACE]))
     found = []
+    youngest = {start: pasts.get(shard) for shard, start in sorted(starts.items())}
     for shard in sorted((starts.keys() & pasts.keys()) - {SYSTEM_SHARD}, key=starts.__getitem__):
         past = pasts[shard]
         if (history := ranges.history(shard, past)) is not None:
             may_be_stale = past.point < past.lineage.fork
-            end = min(history.end, ends[starts[shard]]) if may_be_stale else history.end
-            found.append(Newest(history, past, end, shard in missing))
+            end = ends[starts[shard]] if may_be_stale else history.end
+            while end < history.end and youngest[end] is not None and supersedes(past, youngest[end]):
+                end = ends[end]
+            found.append(Newest(history, past, min(end, history.end), shard in missing))
     return found
 
 
@@ -82,7 +88,8 @@ def with_newest(
         place = bisect_right(shards, history.start, key=lambda each: each.start) - 1
         while place < len(shards) and (owner := shards[place]).start < end:
             # A descendant's own source is not a fallback.
-            if sources[owner.shard].start <= history.start and pasts[owner.shard].place < past.place:
+            is_fallback = sources[owner.shard].start <= history.start and pasts[owner.shard].place < past.place
+            if is_fallback or supersedes(past, pasts[owner.shard]):
                 if owner.start < history.start:
                     divide(place, history.start)
                 else:

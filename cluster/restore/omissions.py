@@ -34,6 +34,9 @@ def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: Cluste
     """Return the omissions that a plan reports, together with those that the audit finds. Raises ArchiveDamaged."""
     audit, latest = [_Audit(archive, catalog, layout, metadata) for layout in (ending.layout, ending.latest)]
     rows = [*ending.left_out, *_unreported_commands(audit, catalog, ending)]
+    if renamed := {each.shard for each in ending.latest.sources.values()} - ending.latest.sources.keys():
+        complete = renamed - latest.omitted().keys()
+        rows = [row._replace(in_latest=True) if row.shard in complete else row for row in rows]
     for base in sorted([base for line in catalog.lines.values() for base in line.bases]):
         if found := list(audit.only_in(base)):
             in_latest = not any(latest.only_in(base))

@@ -59,6 +59,12 @@ def successors_of(archive: Archive, pasts: Mapping[ArchivedHistory, RestoreSourc
     }
 
 
+def supersedes(past: RestoreSource, other: RestoreSource | None) -> bool:
+    """Whether a source's base proves that it owned its range in a later timeline than `other`, or than timeline 0 if None."""
+    based = past.lineage.until(past.point - 1)
+    return bool(based.lines) and (other is None or other.lineage.line < based.line)  # counted timelines are not comparable
+
+
 def has_taken_over(archive: Archive, past: RestoreSource, other: ArchivedHistory) -> bool:
     """Whether a source's shard owned the first hash of a history within it in a later timeline. Raises ArchiveDamaged."""
     fork = next(fork for fork in past.lineage.forks if past.lineage.until(fork).line > other.line)

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.archive.names import parse_base_name
-from cluster.ids import SYSTEM_SHARD, ShardId
+from cluster.archive.logs import decode_log, encode_log, part_of
+from cluster.archive.names import LOGS, parse_base_name
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
+from cluster.raft.lineage import Lineage
+from cluster.raft.messages import Run
+from cluster.restore.catalog import Archive, read_catalog
 from cluster.shardmap.hashing import key_hash
 from tests.core.recoveries import recover
 from tests.core.replicas.test_quorum_recovery import lose as lose_nodes
@@ -73,3 +77,19 @@ def test_the_younger_child_keeps_its_own_child() -> None:
     forget_recovery(cluster)
     forget_bases(cluster.store, youngest(cluster))
     assert cluster.restored(latest=True) == [[7], [7, 9, 10]]
+
+
+@pytest.mark.extended
+def test_an_abandoned_grandchild_does_not_limit_a_child_that_was_recovered_after_its_base() -> None:
+    cluster = repeated_split(is_nested=True)
+    forget_recovery(cluster)
+    archive, child = Archive(cluster.store, ""), youngest(cluster)
+    catalog = read_catalog(archive)
+    past = catalog.pasts()[0][child]
+    fork = LogIndex(past.last + 1)
+    recovered = Lineage((*past.lineage.forks, fork), (*past.lineage.lines, past.lineage.line + 1))
+    name = max(cluster.store.names(LOGS))
+    piece = part_of(child, recovered, fork, fork), [Run(term=Term(1 << 40), first_index=fork, payloads=[b""])]
+    cluster.store.objects[name] = encode_log("", 1, [*decode_log(name, cluster.store.objects[name], ""), piece])
+    plan = cluster.plan(latest=True)
+    assert plan.pasts[plan.others[-1].shard].lineage == recovered

@@ -137,6 +137,7 @@ RARER = (
     "padded_fork_unmatched",
     "inherited_erasure_overlooked",
     "erasure_of_renamed_shard_overlooked",
+    "abandoned_child_preferred",
     "erasure_by_heir_overlooked",
     "recovery_keeps_epochs",
     "parked_after_its_abort",
