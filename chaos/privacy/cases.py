@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 
 from chaos.privacy.actions import ACTIONS
 from chaos.privacy.circumstances import CIRCUMSTANCES
-from chaos.privacy.classes import EXITS, PLACES, RULES, SPELLINGS, Shape
+from chaos.privacy.classes import EXITS, PLACES, RULES, SPELLINGS, Level, Shape
+from chaos.privacy.model import Scripts, filled
 
 Value = tuple[str, str]
 """A dimension, and the name of one of its values."""
@@ -31,6 +32,13 @@ class Case(NamedTuple):
 
     def __str__(self) -> str:
         return "/".join((*self.shape, self.action, self.circumstance))
+
+    def scripts(self, seed: int) -> Scripts:
+        """Generate the script of each world."""
+        rule, leaf = RULES[self.shape.rule], PLACES[self.shape.place].leaf
+        # A link carries the hidden fields of a record. Under the other rules, `to=` withholds the whole export.
+        linked = leaf.content if self.shape.exit == "export" and rule.level is Level.RECORD else None
+        return filled(ACTIONS[self.action].commands, random.Random(f"{seed} {self}"), private=not rule.condition, linked=linked)
 
     @classmethod
     def parse(cls, text: str) -> Case:

@@ -13,6 +13,7 @@ from enum import Enum, auto
 from textwrap import dedent
 from typing import Final, NamedTuple
 
+from chaos.privacy.model import Content
 from cluster.errors import PermissionDenied
 from cluster.simulate import Simulation
 
@@ -28,6 +29,7 @@ class Leaf:
     made: an expression that builds a secret from the string `value`.
     amend, wipe: statements that extend and blank the secret in place, respectively. `{0}` stands for the secret.
     copy: an expression that copies it.
+    content: the oracle's model of the secret, which determines whether two secrets are equal.
     """
 
     type: str
@@ -36,17 +38,26 @@ class Leaf:
     amend: str
     wipe: str
     copy: str = "deepcopy({0})"
+    content: Content = "".join
 
 
 STRING: Final = Leaf("str", '""', "value", "{0} += value", '{0} = ""')
 WORDS: Final = Leaf("list[str]", "[]", "[value]", "{0}.insert(0, value)", "while {0}: {0}.pop()")
-KEYS: Final = Leaf("dict[str, int]", "{}", "{value: 1}", "{0}[value] = 1", "for key in list({0}): del {0}[key]")
+KEYS: Final = Leaf("dict[str, int]", "{}", "{value: 1}", "{0}[value] = 1", "for key in list({0}): del {0}[key]", content=set)
 TEXT: Final = Leaf("Text", '""', "Text(value)", "{0}.append(value)", "{0}.splice(0, len({0}))", "Text(str({0}))")
 EDITED: Final = replace(
     TEXT, amend="{0}.edit([(0, 0, value)], base=ctx.index)", wipe='{0}.edit([(0, len({0}), "")], base=ctx.index)'
 )
 """Only edits with a base reach viewers as their original splices, so only they could reveal intermediate text."""
-TALLY: Final = Leaf("Tally", "0", "Tally(len(value))", "{0} += len(value)", "{0} -= {0}.value", "Tally({0}.value)")
+TALLY: Final = Leaf(
+    "Tally",
+    "0",
+    "Tally(len(value))",
+    "{0} += len(value)",
+    "{0} -= {0}.value",
+    "Tally({0}.value)",
+    content=lambda values: sum(map(len, values)),
+)
 FILE: Final = Leaf(
     "Blob | None", "None", 'Blob(value.encode(), "text/plain")', '{0} = Blob(value.encode(), "text/plain")', "{0} = None", "{0}"
 )

@@ -29,7 +29,7 @@ from chaos.privacy.cases import (
 )
 from chaos.privacy.circumstances import CIRCUMSTANCES
 from chaos.privacy.classes import EXITS, RULES, VIEWER, Level, Shape
-from chaos.privacy.model import Script, filled
+from chaos.privacy.model import Script
 from chaos.privacy.source import source_of
 from chaos.privacy.variants import varied
 from chaos.privacy.world import Code, World, turned_away
@@ -133,7 +133,7 @@ class Matrix:
 
     def _run(self, code: Code, case: Case) -> None:
         shape, action = case.shape, ACTIONS[case.action]
-        scripts = filled(action.commands, random.Random(f"{self.seed} {case}"), private=not RULES[shape.rule].condition)
+        scripts = case.scripts(self.seed)
         guesses = [step.value for command in scripts.first for step in command if step.name in ("write", "amend", "draft")]
         assert scripts.first != scripts.second, f"{case} hides nothing"
 

@@ -6,11 +6,10 @@ import pytest
 
 from chaos.mutants.hunt import hunt
 from chaos.mutants.privacy import MUTANTS
-from chaos.privacy import matrix as module
 from chaos.privacy.actions import ACTIONS
 from chaos.privacy.cases import Case
 from chaos.privacy.matrix import Matrix
-from chaos.privacy.model import Scripts, visible
+from chaos.privacy.model import SHORT, visible
 from tests.seeds import first_seed
 
 CASE = Case.parse("list/record policy/plain/answer/hidden write/live")
@@ -41,13 +40,35 @@ def test_the_model_hides_what_no_committed_position_shows() -> None:
     assert visible([["show", "label", "write"]], private=True) == {(0, 1)}
 
 
-def test_a_class_that_shows_nothing_fails_its_control(monkeypatch: pytest.MonkeyPatch) -> None:
-    def without_a_control(*given: object, private: bool) -> Scripts:
-        scripts = filled(*given, private=private)
-        return scripts._replace(control=scripts.first)
+@pytest.mark.slow
+def test_overwriting_a_private_tally_in_an_export_is_not_reported_as_a_leak() -> None:
+    case = Case.parse("tally/private in record/plain/export/write and wipe while hidden/out of credit")
+    matrix = Matrix(285796042276)
+    matrix.run_class(case.shape, [case])
+    assert (matrix.episodes, matrix.failures) == (1, [])
 
-    filled = module.filled
-    monkeypatch.setattr(module, "filled", without_a_control)
+
+@pytest.mark.parametrize("rule", ["private in record", "record policy"])
+def test_a_linked_tally_changes_in_both_worlds_or_in_neither(rule: str) -> None:
+    case = Case.parse(f"tally/{rule}/plain/export/hidden write/live")
+    for seed in range(200):
+        changes = set()
+        for script in case.scripts(seed)[:2]:
+            opening, _, written, added = (len(steps[-1].value) for steps in script)
+            changes.add((written != opening, written + added != opening))
+        assert len(changes) == 1, seed
+
+
+@pytest.mark.parametrize("shape", ["private in record/plain/aggregate", "private field/plain/export"])
+def test_a_tally_that_no_link_carries_may_change_in_one_world_only(shape: str) -> None:
+    scripts = Case.parse(f"tally/{shape}/hidden write/live").scripts(1)
+    first, second = ({len(step.value) for steps in script for step in steps if step.name == "write"} for script in scripts[:2])
+    assert (first, len(second)) == ({SHORT}, 2)
+
+
+def test_a_class_that_shows_nothing_fails_its_control(monkeypatch: pytest.MonkeyPatch) -> None:
+    scripts = CASE.scripts(1)
+    monkeypatch.setattr(Case, "scripts", lambda case, seed: scripts._replace(control=scripts.first))
     matrix = Matrix(1)
     matrix.run_class(CASE.shape, [CASE])
     assert [failure.checker for failure in matrix.failures] == ["controls"]
