@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -22,6 +23,17 @@ def put(engine: RocksEngine, value: bytes) -> None:
     engine.write(batch)
 
 
+def corrupt(path: Path, value: bytes) -> None:
+    with path.open("r+b") as file:
+        file.seek(file.read().index(value))
+        file.write(value.upper())
+
+
+def values_in(store: Path) -> set[bytes | None]:
+    with closing(RocksEngine.open(store)) as engine:
+        return {engine.get(family, b"key") for family in Family}
+
+
 async def test_a_copy_is_private_and_has_the_secrets_and_exactly_the_earlier_writes(tmp_path: Path) -> None:
     (tmp_path / "secrets").mkdir()
     (tmp_path / "secrets" / "key").write_text("secret")
@@ -30,10 +42,50 @@ async def test_a_copy_is_private_and_has_the_secrets_and_exactly_the_earlier_wri
         path = Path((await DiskSafetyCopies(tmp_path, engine.checkpoint).save(1, 0)).path)
         put(engine, b"after")
     shutil.rmtree(tmp_path / "store")
-    with closing(RocksEngine.open(path / "store")) as copy:
-        assert {copy.get(family, b"key") for family in Family} == {b"before"}
+    assert values_in(path / "store") == {b"before"}
     assert (path / "secrets" / "key").read_text() == "secret"
     assert (tmp_path / "before-recovery").stat().st_mode & 0o077 == 0
+
+
+def test_a_checkpoint_starts_no_compaction_that_a_corrupt_table_would_fail(tmp_path: Path) -> None:
+    store = tmp_path / "store"
+    with closing(RocksEngine.open(store)) as engine:
+        for _ in range(3):  # a fourth table starts a compaction
+            put(engine, b"flushed")
+            engine.flush([Family.HISTORY])
+        tables = sorted(store.glob("*.sst"))
+        corrupt(tables[0], b"flushed")
+        put(engine, b"before")
+        engine.checkpoint(tmp_path / "copy")
+        put(engine, b"after")
+        assert sorted(store.glob("*.sst")) == tables
+    assert all(each.samefile(tmp_path / "copy" / each.name) for each in tables)
+
+
+def test_a_checkpoint_is_readable_despite_a_corrupt_write_ahead_log(tmp_path: Path) -> None:
+    with closing(RocksEngine.open(tmp_path / "store")) as engine:
+        put(engine, b"before")
+        engine.sync()
+        corrupt(max((tmp_path / "store").glob("*.log")), b"before")
+        engine.checkpoint(tmp_path / "copy")
+    assert values_in(tmp_path / "copy") == {b"before"}
+
+
+def test_a_checkpoint_is_complete_despite_a_concurrent_flush(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def flush_and_link(source: Path, target: Path) -> None:
+        monkeypatch.undo()
+        logs = list(source.parent.glob("*.log"))
+        engine.flush()
+        for each in logs:
+            each.unlink(missing_ok=True)  # RocksDB would do this in the background
+        os.link(source, target)
+
+    with closing(RocksEngine.open(tmp_path / "store")) as engine:
+        engine.flush()
+        put(engine, b"before")
+        monkeypatch.setattr(os, "link", flush_and_link)
+        engine.checkpoint(tmp_path / "copy")
+    assert values_in(tmp_path / "copy") == {b"before"}
 
 
 def test_a_store_that_has_run_out_of_space_refuses_a_checkpoint(tmp_path: Path) -> None:
