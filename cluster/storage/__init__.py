@@ -12,6 +12,7 @@
     format        the layout version and the identity of the data directory
     memory        an in-memory engine with crash and fault injection, for simulation and tests
     rocks         the durable engine, built on RocksDB
+    live_copy     copying an open RocksDB directory without flushing it
     erased        the key ranges of deleted files that still await compaction
     reserve       the disk reserve: a ballast file for when the disk is full
     reserve_log   the write-ahead log that uses the disk reserve while the disk is full
@@ -21,6 +22,6 @@
 Invariant: a corrupt, misplaced or missing value raises StorageDamaged. It is never returned, skipped or mistaken for the end of
 the data.
 
-Only `rocks`, `erased`, `reserve`, `reserve_log` and `wal_recovery` access files. Documents and commands are opaque to this
-package.
+Only `rocks`, `live_copy`, `erased`, `reserve`, `reserve_log` and `wal_recovery` access files. Documents and commands are opaque
+to this package.
 """

@@ -59,6 +59,7 @@ from cluster.logs import log_event
 from cluster.storage.engine import Batch, Family
 from cluster.storage.erased import ErasedRanges, KeyRange
 from cluster.storage.format import FORMAT_VERSION, check_version, ensure_format
+from cluster.storage.live_copy import copy_live
 from cluster.storage.overlay import Overlay
 from cluster.storage.reserve import Reserve
 from cluster.storage.reserve_log import ReserveLog, family_numbers
@@ -457,12 +458,18 @@ class RocksEngine:
                 raise StorageFull(f"the disk of {self._path} is full")
             if not self._families:
                 raise StorageError(f"{self._path} is not open")
-            self.flush()  # a checkpoint flushes too, but holds the GIL meanwhile
-            try:
-                Checkpoint(self._database).create_checkpoint(str(target))
-            except Exception as error:
-                raise _typed(error, f"create {target}") from error
+            if self._failure is not None:
+                raise self._failure
+            if not copy_live(self._path, target):
+                self._flush_and_copy(target)
         replace_file(target / FORMAT_FILE, f"{FORMAT_VERSION}\n".encode())
+
+    def _flush_and_copy(self, target: Path) -> None:
+        self.flush()  # a checkpoint flushes too, but holds the GIL meanwhile
+        try:
+            Checkpoint(self._database).create_checkpoint(str(target))
+        except Exception as error:
+            raise _typed(error, f"create {target}") from error
 
     def begin_flush(self) -> None:
         """Start flushing all families in the background. Errors are ignored, because RocksDB flushes when it must anyway."""
