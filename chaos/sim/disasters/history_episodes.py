@@ -71,6 +71,67 @@ async def recovery_during_handover(stage: Stage) -> None:
     _expect_rows(stage, (await stage.leader(child)).name, child, moved)
 
 
+async def handover_beside_source(stage: Stage) -> None:
+    """The child's source cannot inherit its history. Only the other survivor has it, and is still handing it over."""
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    await stage.housekeep()  # both followers have applied these entries
+    rows = _rows(stage, N2, FIRST)
+    for name in (N1, N2):
+        stage.ignore_history(name)
+        setattr(stage.world.nodes[name].core._splits, "_erase", lambda *_: None)  # noqa: B010
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    moved = {row for row in rows if keys.history_document_of(row).key in stage.keys_in(child)}
+    for shard in (FIRST, child):
+        await stage.elect(shard, N3)
+        await stage.demote_followers(shard)
+    stage.ignore_entries(N2, child, after=stage.world.nodes[N2].core.replicas[child].raft.last_index)
+    await stage.write()
+    await stage.housekeep()  # N1 has received these entries
+    stage.destroy(N3)
+    stage.world.nodes[N1].ask(lambda core, _: core.replicas[FIRST].found_unreadable("asked for by the simulation", core._turn))
+    caution = await _caution(stage, child, N3)
+    await stage.try_recovery(N3)
+    await stage.housekeep()  # both have learned of the removals
+    stage.restart(N1, N2)
+    await stage.add_voter(child, N2)
+    await until(lambda: not stage.world.nodes[N2].core.recovery._held.reserved)
+    if "command history" not in caution:
+        _expect_rows(stage, N2, child, moved)
+
+
+async def erasure_in_history_gap(stage: Stage) -> None:
+    """The only survivor has skipped an erasure through a snapshot, and still has the erased rows."""
+    node, shard = stage.world.nodes[N1], await _split_off_history(stage)
+    key = stage.key_in(shard)
+    erased = {row for row in _rows(stage, N1, shard) if keys.history_document_of(row).key == key}
+    stage.ignore_history(N1)
+    stage.postpone_rebuilds(N1)
+    node.ask(lambda core, _: core.replicas[shard].found_unreadable("asked for by the simulation", core._turn))
+    await stage.erase_history(key)
+    await stage.write()
+    stage.resume_rebuilds(N1)
+    await until(lambda: node.core.replicas[shard].stored.lacking is not None)
+    await stage.write()
+    stage.destroy(N2, N3)
+    caution = await _caution(stage, shard, N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.add_voter(shard, N4)
+    await until(lambda: not stage.world.nodes[N4].core.replicas[shard].stored.expects_history)
+    if "erasures" in caution:
+        await stage.erase_history(key)
+        await stage.housekeep()  # both voters have applied it
+    if holders := [name for name in (N1, N4) if erased & _rows(stage, name, shard)]:
+        raise Violation("losses", f"the erasure of {key} is undone on {' and '.join(holders)} without a warning")
+    stage.restart(N1)
+
+
+async def _caution(stage: Stage, shard: ShardId, *lost: NodeId) -> str:
+    """Return the warnings of a dry run about one shard."""
+    plan = await stage.dry_run(*lost, only=frozenset())
+    return next(each.caution for each in plan.shards if each.shard == shard)
+
+
 async def _split_off_history(stage: Stage) -> ShardId:
     """Return a new shard with history from its parent, which later replicas cannot rebuild from the log."""
     await stage.write(times=2)
