@@ -69,7 +69,21 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
         if order is not None and (copy.shard, copy.node) not in seen and _is_omitted(sources, copy, order):
             seen.add((copy.shard, copy.node))
             by_id[order.shard] = _warned(order, copy)
-    return tuple(by_id.values())
+    return tuple(map(_warned_of_history_gap, by_id.values()))
+
+
+def _warned_of_history_gap(order: ShardRecovery) -> ShardRecovery:
+    """Return `order` with a warning if its source is missing command history.
+
+    Surveys show neither the rows that a node has within its own gap, nor the erasures within the source's gap.
+    """
+    after, last = order.history_gap
+    if after >= last:
+        return order
+    return order.warned(
+        f"the source on {order.source} has not received all command history of entries {after + 1} to {last}: it may be lost "
+        "even if another survivor has it, and any erasures among those entries must be repeated"
+    )
 
 
 def _naming_later_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRecovery:
