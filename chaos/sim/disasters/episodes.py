@@ -537,6 +537,7 @@ _episode(archive=TINY_LOGS, quiet=True, extra_ms=20_000.0)(plan_episodes.damaged
 _episode(archive=PROMPT, quiet=True)(plan_episodes.listed_log_missing)
 _episode(archive=PROMPT, quiet=True)(plan_episodes.survivor_days_behind)
 _episode(archive=ArchiveConfig(every_ms=100.0, base_every_ms=3_000.0), quiet=True)(plan_episodes.survivor_clock_corrected)
+_episode(archive=ArchiveConfig(every_ms=100.0, base_every_ms=3_000.0), quiet=True)(plan_episodes.child_days_behind)
 _episode(archive=SMALL_BACKLOG, uses_archive=False)(plan_episodes.overwritten_split)
 _episode(archive=PROMPT)(range_episodes.archive_lost_after_cession)
 _episode(archive=PROMPT)(range_episodes.cession_beside_heir)

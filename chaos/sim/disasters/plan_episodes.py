@@ -291,11 +291,41 @@ async def survivor_clock_corrected(stage: Stage) -> None:
     await until(lambda: hold is not None and hold.archived.base >= applied)  # this shard no longer needs the oldest day
     _check_restores(world.stores.archive_of(world.machines.cluster), last)
     with patch.dict(objects):
-        for path in objects.keys() - older.keys():
-            if (base := parse_base_name(path.partition("/")[2])) and base.shard == FIRST:
-                del objects[path]
+        _delete_new_bases(objects, older)
         _check_restores(world.stores.archive_of(world.machines.cluster), last)
     stage.restart(survivor)
+
+
+async def child_days_behind(stage: Stage) -> None:
+    """Like `survivor_clock_corrected`, but the last misdated log object has only a child that no other node has shipped."""
+    world = stage.world
+    survivor, older = await _recover_days_behind(stage)
+    objects, core = world.stores.bucket.objects, world.nodes[survivor].core
+    assert core.archiver is not None, "the episode has an archive"
+    setattr(core.archiver._logs, "_call", lambda _: None)  # noqa: B010 (outside the simulator, roll calls are hours apart)
+    last = core.replicas[FIRST].applied
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    stage.break_code(FIRST, survivor)
+    await stage.housekeep()
+    await stage.write(stage.keys_in(child))
+    await stage.ship()
+    world.nodes[survivor].wall_jump_ms += 3 * DAY_MS
+    world.passed_ms += DAY_MS
+    await stage.traffic.retry_upgrades()
+    await stage.write(stage.keys_in(child))
+    holds = [(core.replicas[shard].archive, core.replicas[shard].applied) for shard in (SYSTEM_SHARD, child)]
+    await until(lambda: all(hold is not None and hold.archived.base >= applied for hold, applied in holds))
+    with patch.dict(objects):
+        _delete_new_bases(objects, older)
+        _check_restores(world.stores.archive_of(world.machines.cluster), last)
+    stage.restart(survivor)
+
+
+def _delete_new_bases(objects: dict[str, bytes], older: dict[str, bytes]) -> None:
+    """Delete the bases of the first shard that are not among the older objects."""
+    for path in objects.keys() - older.keys():
+        if (base := parse_base_name(path.partition("/")[2])) and base.shard == FIRST:
+            del objects[path]
 
 
 async def _recover_days_behind(stage: Stage) -> tuple[NodeId, dict[str, bytes]]:
