@@ -485,14 +485,17 @@ def _has_later_writer(archive: Archive, catalog: Catalog, names: list[str], day:
     """Whether some node's objects that are dated `day` or earlier may be newer than any in the catalog.
 
     A shard's only voter dates its objects by its own clock, so this compares log positions instead of dates. If the last of
-    those objects precedes the catalog in every shard's log, the node wrote it and all its predecessors earlier.
+    those objects precedes the catalog in every shard's log, the node wrote it and all its predecessors earlier. That holds only
+    for shards that appear on the oldest day that was read: a younger shard's log may begin after another shard's has ended.
     """
     written = sorted([(found.node, found.boot, found.number, name) for name in names if (found := parse_log_name(name))])
     last = {node: name for node, _, _, name in written if _day_of(name) <= day}
+    segments = (each for line in catalog.lines.values() for each in line.segments)
+    comparable = {each.shard for each in segments if _day_of(each.name) == catalog.since}
     oldest = {
         shard: (number, min(each.last for each in line.segments))
         for (shard, number), line in sorted(catalog.lines.items(), reverse=True)
-        if line.segments
+        if line.segments and shard in comparable
     }
     return any(
         isinstance(pieces, ArchiveDamaged) or any((part.line, part.last) > oldest.get(part.shard, (0, 0)) for part, _ in pieces)

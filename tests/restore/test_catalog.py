@@ -242,6 +242,20 @@ def test_the_log_of_the_newest_timeline_is_looked_for_in_older_days() -> None:
     assert bucket.past().last == 20
 
 
+def test_a_young_shard_does_not_prove_that_an_unread_day_is_older() -> None:
+    """The survivor's clock was corrected between two objects of a shard that no other node has shipped."""
+    bucket = Bucket()
+    for day, first in ((4, 1), (5, 6)):
+        for shard in (0, 1):
+            bucket.log(first, first + 4, shard, day=day)
+            bucket.base(first, first, shard, day=day)
+    bucket.log(11, 20, recovered=(11,), node="n2")
+    bucket.log(21, 22, shard=2, recovered=(11,), node="n2")
+    bucket.log(23, 24, shard=2, recovered=(11,), day=5, node="n2")
+    bucket.base(24, 24, shard=2, recovered=(11,), day=5)
+    assert bucket.past().last == 20
+
+
 def hiding(bucket: Bucket, last: int) -> list[str]:
     return list(hiding_objects(bucket.catalog(), ShardId(1), (0, LogIndex(last)), ()))
 
@@ -276,7 +290,8 @@ def test_what_an_idle_shard_has_behind_its_base_is_looked_for_in_older_days() ->
     bucket.base(50, 50, shard=0, day=5)
     bucket.base(7, 7)
     bucket.log(8, 9, day=1, node="n2")
-    bucket.log(10, 9, day=5)  # its leader says that there is nothing behind entry 9
+    for day in (4, 5):
+        bucket.log(10, 9, day=day)  # its leader says daily that there is nothing behind entry 9
     assert entries(bucket.past()) == [(1, 8, 9)]
     assert names[1] in bucket.was_read
     bucket.base(9, 9, day=2)
