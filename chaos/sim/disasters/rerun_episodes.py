@@ -153,6 +153,7 @@ async def split_before_record(stage: Stage) -> None:
 
 
 async def _recover_unrecorded(work: Recovery, plan: RecoveryPlan) -> None:
+    await work._safety.run(work._survivors, work._surveys, plan)
     await work._bar(plan.lost, plan)
     await work._recover(plan.next_shards)
 
