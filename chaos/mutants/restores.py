@@ -275,7 +275,7 @@ def listed_log_counts_as_expired(patch: Patch) -> None:
 
 @mutant("a restore skips the log of a node whose clock is days behind", _in("survivor-days-behind"), checker="losses")
 def slow_writer_skipped(patch: Patch) -> None:
-    patch.set(catalog, "_has_later_writer", lambda *arguments: False)
+    patch.set(catalog, "_may_be_misdated", lambda *arguments: False)
 
 
 @mutant("a later timeline hides damaged log objects from a restore", _in("time-in-damaged-log"), checker="losses")

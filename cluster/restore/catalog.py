@@ -419,7 +419,7 @@ def read_catalog(archive: Archive, *, whole: bool = False, at_ms: float = math.i
     _note_missing(names, catalog)
     enough = False
     for day, named in reversed([(day, list(named)) for day, named in groupby(names, _day_of)]):
-        if enough and not whole and not _hides_newer(names, day) and not _has_later_writer(archive, catalog, names, day):
+        if enough and not whole and not _may_be_misdated(archive, catalog, names, day):
             catalog.whole = False
             break
         enough = _is_enough(catalog)  # read one extra day, because nodes' clocks disagree around midnight
@@ -473,6 +473,16 @@ def _note_missing(names: list[str], catalog: Catalog) -> None:
 
 def _day_of(name: str) -> str:
     return name.split("/")[1]
+
+
+def _may_be_misdated(archive: Archive, catalog: Catalog, names: list[str], day: str) -> bool:
+    """Whether objects that are dated `day` or earlier may be newer than those in the catalog.
+
+    After a recovery, no other voter corrects the survivor's clock. The timeline number, from the operator's clock, shows
+    whether that may have happened on the days that were read.
+    """
+    recovered_ms = 1000 * max([number for _, number in catalog.lines], default=0)
+    return day_of(recovered_ms) >= catalog.since or _hides_newer(names, day) or _has_later_writer(archive, catalog, names, day)
 
 
 def _hides_newer(names: list[str], day: str) -> bool:

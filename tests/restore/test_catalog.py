@@ -256,6 +256,23 @@ def test_a_young_shard_does_not_prove_that_an_unread_day_is_older() -> None:
     assert bucket.past().last == 20
 
 
+@pytest.mark.parametrize(("recovery_day", "reads_all"), [(5, True), (0, False)])
+def test_every_day_is_read_only_soon_after_a_recovery(recovery_day: int, reads_all: bool) -> None:
+    """The survivor stops shipping shard 1, but ships its child on every later day."""
+    bucket = Bucket()
+    timeline = {"recovered": (11,), "lines": ((NOON_MS + recovery_day * DAY_MS) // 1000,)}
+    for day, first in ((4, 1), (5, 6)):
+        for shard in (0, 1):
+            bucket.log(first, first + 4, shard, day=day)
+            bucket.base(first, first, shard, day=day)
+    oldest = bucket.log(11, 20, node="n2", **timeline)
+    for day in range(1, 6):
+        bucket.log(20 + day, 20 + day, shard=2, day=day, node="n2", **timeline)
+    bucket.base(25, 25, shard=2, day=5, **timeline)
+    bucket.catalog()
+    assert (oldest in bucket.was_read) == reads_all
+
+
 def hiding(bucket: Bucket, last: int) -> list[str]:
     return list(hiding_objects(bucket.catalog(), ShardId(1), (0, LogIndex(last)), ()))
 
