@@ -475,6 +475,15 @@ def test_a_shard_without_a_leader_may_have_moved_to_the_nodes_that_are_down(stat
     assert next_step.endswith(command)
 
 
+@pytest.mark.parametrize(("state", "option"), [("dead", "--lost n1"), ("alive", "--shard 2")])
+def test_lost_logs_may_explain_a_shard_without_a_leader(state: str, option: str) -> None:
+    halted = [{"shard": shard, "node_id": "n2", "raft_index": 0, "cause": "LOG_LOST", "kind": "lost"} for shard in (1, 2)]
+    found = findings({**cluster_of(state=state), "shards_leaderless": [2], "halted": halted}, 0)
+    (next_step,) = [each["next"] for each in found if each["about"] == "leader"]
+    assert "lost logs" in next_step
+    assert next_step.endswith(f"moot shards recover {option} --dry-run")
+
+
 @pytest.mark.parametrize("known", [{"shards_without_quorum": [1], "voters_missing": ["n2"]}, {"recovery_unfinished": ["n2"]}])
 def test_the_recommended_recovery_names_every_node_that_is_down(known: dict[str, Any]) -> None:
     found = findings({**cluster_of(node_id="n6", state="dead"), **known}, 0)

@@ -344,6 +344,16 @@ async def only_voter_beside_learners(stage: Stage) -> None:
         raise Violation("repairs", f"the only voter of shard {FIRST} cannot be recovered: {error.message}")
 
 
+async def learner_ahead_of_only_voter(stage: Stage) -> None:
+    """A shard's only voter has a corrupt log entry. Its learners have all entries, and no node is lost."""
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.demote_followers(FIRST)
+    first_unsaved = await _save_one_record_ahead(stage)
+    stage.expect_no_loss()
+    await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
+
+
 async def copy_behind_checkpoint(stage: Stage) -> None:
     """The source's log ends before one of its checkpoints. The missing entries survive on a replica that cannot serve."""
     await stage.elect(FIRST, N1)
@@ -359,7 +369,6 @@ async def copy_behind_checkpoint(stage: Stage) -> None:
         for each in (await stage.dry_run(N3, only=frozenset())).shards:
             if each.shard == FIRST and each.kept[1] < last and N2 not in each.forfeited:
                 raise Violation("losses", f"a recovery deletes the entries up to {last} on {N2} without --give-up")
-        await stage.try_recovery(N3)
 
 
 async def rerun_behind_checkpoint(stage: Stage) -> None:

@@ -48,6 +48,9 @@ FOUND = {
     7900016: "the simulated operator restarted a node with a corrupt document forever",
     7900043: "the simulated network raised an exception for a frame that a node sent to itself",
     7900054: "a recovery succeeded without loading a child whose parent had halted before the split",
+    7900100: "a shard could not be recovered after one of its two voters had lost its log",
+    7900106: "a shard could not be recovered after two of its three voters had lost their logs",
+    7900135: "an unsafe isolation in a recovered parent stopped every replica of its child",
 }
 """The regression seeds, each with the bug that it found."""
 

@@ -106,6 +106,20 @@ def reserve(last, **changes):
     return replace(replica(1, last, ("n1", "n2", "n3"), HASH_SPACE), detached=True, stopped=True, **changes)
 
 
+@pytest.mark.parametrize("source", ["second copy", "archived log", "archived base"])
+@pytest.mark.parametrize(("term", "is_named"), [(5, False), (1_000_005, True)])
+def test_a_longer_log_does_not_supply_corrupt_entries_that_may_be_in_a_later_timeline(source, term, is_named):
+    corrupt = reserve(9, damaged_through=30, term=term)
+    if source == "second copy":
+        plan = plan_recovery([replace(survey(reserve(80, term=term)), other_copies=(corrupt,))], LOST)
+    else:
+        first = 1 if source == "archived log" else 50
+        plan = plan_recovery(
+            [survey(corrupt)], LOST, archived=[replace(WHOLE_IN_ARCHIVE[0], first_index=first, point=first - 1)]
+        )
+    assert ("its entries 10 to 30 are deleted" in plan.shards[0].caution) == is_named
+
+
 @pytest.mark.parametrize("voters", [("n1",), ("n1", "n2", "n3")], ids=["parent with a quorum", "parent without"])
 def test_a_child_continues_from_a_reserve_of_its_parent_unless_the_archive_has_as_much(voters):
     surveys = [replace(survey(replica(1, 30, voters, HALF, fork=21)), other_copies=(reserve(20),))]

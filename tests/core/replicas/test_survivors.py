@@ -9,7 +9,7 @@ import pytest
 from chaos.sim.bare_admin import BareWay, places_of, run_command
 from cluster.core.replicas import survivors
 from cluster.core.replicas.survivors import Survivors
-from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, StaleConfiguration
+from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, QuorumStands, StaleConfiguration
 from cluster.overview import recovery as procedure
 from cluster.overview.calls import ask_one
 from cluster.placement.recovery import plan_recovery
@@ -351,16 +351,40 @@ def test_a_later_plan_forfeits_only_the_copies_that_the_agreed_one_names():
         later.check_within(agreed)
 
 
-def test_without_a_lost_node_only_an_only_voter_is_recovered():
-    def plan(*replicas):
-        alone = replace(survey(*replicas), holders=dict.fromkeys((0, 1), ("n1",)))
-        others = [replace(alone, node=node, replicas=()) for node in sorted(LOST)]
-        return plan_recovery([replace(each, starts=each.starts[:2]) for each in (alone, *others)], frozenset(), frozenset({1}))
+def plan_without_lost(shard, **held):
+    """Plan the recovery of a shard while all three nodes respond. `held` has each node's replicas."""
+    surveys = [replace(survey(*held.get(node, ())), node=node) for node in THREE]
+    surveys = [replace(each, starts=each.starts[: shard + 1]) for each in surveys]
+    return [each.source for each in plan_recovery(surveys, frozenset(), frozenset({shard})).shards]
 
-    damaged = replace(replica(1, 120, ("n1",), HASH_SPACE), detached=True)
-    assert [each.source for each in plan(damaged).shards] == ["n1"]
+
+def lost_log(shard, last, voters):
+    return replace(replica(shard, last, voters, HASH_SPACE), detached=True, stopped=True)
+
+
+@pytest.mark.parametrize("voters", [THREE[:1], THREE[:2], THREE])
+@pytest.mark.parametrize(("last", "source"), [(110, "n1"), (130, "n2")])
+def test_without_a_lost_node_the_newest_copy_is_recovered(voters, last, source):
+    intact = replica(1, last, voters, HASH_SPACE)
+    assert plan_without_lost(1, n1=[lost_log(1, 120, voters)], n2=[intact], n3=[lost_log(1, 100, voters)]) == [source]
+
+
+def test_without_a_lost_node_no_shard_is_copied_from_a_reserve_of_its_parent():
     with pytest.raises(InvalidRequest, match="name the nodes that are lost"):
-        plan(replace(damaged, voters=THREE))
+        plan_without_lost(2, n1=[replica(1, 130, ("n1",), HASH_SPACE // 2)], n2=[lost_log(1, 120, THREE)])
+
+
+def test_voters_that_missed_a_configuration_change_can_still_elect_a_leader():
+    joint, older = replace(lost_log(1, 121, THREE[:2]), outgoing=THREE), replica(1, 120, THREE, HASH_SPACE)
+    with pytest.raises(QuorumStands, match="n2, n3"):
+        plan_without_lost(1, n1=[joint], n2=[older], n3=[older])
+    assert plan_without_lost(1, n1=[joint], n2=[replace(joint, detached=False, stopped=False)], n3=[older]) == ["n2"]
+
+
+def test_voters_that_have_yet_to_apply_a_split_can_still_elect_a_leader():
+    parent = replica(1, 120, THREE, HASH_SPACE)
+    with pytest.raises(QuorumStands, match="n2, n3"):
+        plan_without_lost(2, n1=[replace(parent, end=HASH_SPACE // 2), lost_log(2, 121, THREE)], n2=[parent], n3=[parent])
 
 
 @pytest.mark.parametrize("damaged", ["record", "record beside a lost log", "unapplied entry"])
