@@ -40,7 +40,7 @@ from cluster.shard.halted import (
 )
 from cluster.shard.isolations import Promise
 from cluster.shard.messages.halts import HaltQuery, HaltReply, Progress
-from cluster.shard.model.entries import RULES
+from cluster.shard.model.entries import RULES, Isolation
 from cluster.shard.replica import ShardReplica
 
 HALTS_PROTOCOL_VERSION = 4
@@ -282,10 +282,19 @@ class Halts:
         if isolation is None or not isolation.epoch or replica.cache.owns(isolation.space, isolation.key):
             return
         heir = self._context.replicas.get(self._context.router.shard_of(isolation.space, isolation.key))
-        if heir is not None and heir is not replica and not heir.health.damaged:
+        if heir is not None and heir is not replica and not heir.health.damaged and not _has_forked(replica, heir, isolation):
             with self._context.work_for(heir):
                 try:
                     discard_if_overruled(heir, isolation, self._context.turn)
                 except StorageDamaged as error:
                     heir.found_unreadable(error.message, self._context.turn)
             self._context.replica_changed(heir, now_ms)
+
+
+def _has_forked(parent: ShardReplica, child: ShardReplica, isolation: Isolation) -> bool:
+    """Whether the child was recovered after the isolated command, or the parent between the command and its isolation.
+
+    All replicas of the child may then have run the command, so that none could rebuild another.
+    """
+    logged_in = parent.raft.configuration.lineage.until(parent.isolations.unsafe_at or parent.applied)
+    return max(logged_in.fork, child.raft.configuration.lineage.fork) > isolation.index
