@@ -66,10 +66,11 @@ class Routes:
     def is_led(self, shard: ShardId) -> bool:
         """Return whether a shard is known to have a leader.
 
-        Hints are ignored, because they outlive a leader with no successor.
+        Hints are ignored, because they outlive a leader with no successor. So is a follower that may not lead, because it has
+        no election timeout and never forgets its last leader.
         """
         replica = self._replicas.get(shard)
-        if replica is not None and not replica.health.failed:
+        if replica is not None and not replica.health.failed and (replica.leads or replica.health.may_lead):
             return self.leader(shard) is not None
         return self._liveness.leader_of(shard, self._connected) is not None
 
