@@ -20,6 +20,7 @@ from cluster.placement.recovery_sources import (
     forfeiting_ceded,
     forfeiting_history,
     forfeiting_second,
+    skips_terms,
     warned_of_corrupt_log,
 )
 from cluster.placement.surveys import Continuations, StoredCopy
@@ -81,7 +82,9 @@ def _naming_later_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRecove
     is_split_off = any(each.at <= order.start and each.index <= log.index for each in (*order.splits, *replica.splits))
     if copy.start != order.log_start or replica.loaded or is_split_off:
         return order
-    if replica.line == log.line and replica.damaged_through > log.index:
+    # If the copy has seen a later recovery, its unusable entries may be in a timeline that the source does not have.
+    supplied = 0 if skips_terms(replica.last_term, replica.term) else log.index
+    if replica.line == log.line and replica.damaged_through > supplied:
         order = warned_of_corrupt_log(order, copy.node, replica)
     is_source = copy.node == order.source and replica.newness == (order.from_line, order.last_term, order.last_index)
     if log != order.extent and not is_source and copy.exceeds(replace(order.continuation, extent=log)):
