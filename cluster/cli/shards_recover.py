@@ -83,7 +83,7 @@ def recover(
     without changes if a surviving node can still reach a node listed as lost, if an unreachable node is not listed, or if the
     shards still have a quorum.
 
-    If the only voter of a shard has lost part of its log, no node is lost: pass --shard without --lost.
+    If all nodes are running, but too many voters of a shard have lost their logs, pass --shard without --lost.
 
     You can interrupt the command at any time. When you run it again, it computes a new plan, which can keep less data if
     another copy has been lost in the meantime. In a terminal, it asks for confirmation first. Without a terminal, it continues

@@ -97,7 +97,7 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         first = "" if missing == lost else "start the other nodes that are down; if they are lost too, "
         yield _finding("error", "quorum", text, f"{first}continue it: moot shards recover --lost {missing} --dry-run")
     if leaderless:
-        yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", _without_leader(data))
+        yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", _without_leader(data, leaderless))
     if short:
         yield _finding("error", "replicas", f"{numbers(short)}: a replica is on a node that is not alive")
     elif not stopped and lacks_copies(data):
@@ -132,13 +132,20 @@ def _hosts(data: dict[str, Any]) -> Iterator[Finding]:
             yield _finding("warning" if is_upgrading else "error", "hosts", text, remedy)
 
 
-def _without_leader(data: dict[str, Any]) -> str:
+def _without_leader(data: dict[str, Any], shards: list[int]) -> str:
     """Return the next step for leaderless shards that have a quorum according to the shard map.
 
-    The map misses any move that the lost leader had not yet reported. Only a recovery's survey of all replicas reveals such a
-    move, and the recovery is rejected if a quorum remains.
+    The map misses any move that the lost leader had not yet reported, and lists voters that have lost their logs. Only a
+    recovery's survey of all replicas is conclusive, and the recovery is rejected if a quorum remains.
     """
     down = ",".join(sorted(row["node_id"] for row in data["nodes"] if row["state"] != "alive"))
+    if lost_logs := {row["shard"] for row in data["halted"] if row.get("kind") == "lost"}.intersection(shards):
+        first = "start the nodes that are down; if they are permanently lost" if down else "copy the data directories, then"
+        option = f"--lost {down}" if down else f"--shard {min(lost_logs)}"
+        return (
+            f"an election takes seconds; if none succeeds, lost logs have left {numbers(sorted(lost_logs))} without a quorum: "
+            f"{first}: moot shards recover {option} --dry-run"
+        )
     if not down:
         return "an election takes seconds; then: moot nodes"
     return (

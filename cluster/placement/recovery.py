@@ -20,6 +20,7 @@ The other survivors are rebuilt like any missing replica.
 Invariant: the old replicas never form a quorum alongside the recovered shard. All survivors fence the lost nodes, so none of
 them contributes to such a quorum. If the lost nodes return, the first survivor that they reach notifies them of their removal.
 A node that no survivor knew of stops as well (`cluster.core.replicas.unsurveyed`).
+A voter that has lost its log needs no fence, because it has durably stopped voting (`cluster.core.replicas.lost_logs`).
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ def plan_recovery(
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
     if not (lost or only):
-        raise InvalidRequest("name the nodes that are permanently lost, or a shard whose only voter has lost its log")
+        raise InvalidRequest("name the nodes that are permanently lost, or a shard whose voters have lost their logs")
     _check_lost(surveys, survivors, lost, begun)
     sources = Sources(survivors, lost | begun, archived, wall_ms, line)
     for shard in sorted(only):
@@ -92,7 +93,7 @@ def plan_recovery(
     if system or ranged or unrecorded:
         _check_all_answer(survivors, lost, begun, ranged[0].shard if ranged else SYSTEM_SHARD)
     if not lost:
-        _check_only_voters([*system, *ranged], sources)
+        _check_without_lost([*system, *ranged], sources, survivors)
     dead = tuple(sorted(each.shard for each in ranged if each.origin is Origin.NOTHING))
     # If an unusable copy remains, the plan is more informative than this error.
     gone = [each.shard for each in ranged if each.shard in dead and not sources.copies_at[each.start]]
@@ -240,21 +241,24 @@ def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begu
         raise LossIncomplete(message, missing=names, shard=shard)
 
 
-def _check_only_voters(shards: Sequence[ShardRecovery], sources: Sources) -> None:
-    """Raise InvalidRequest unless these shards can be recovered although no node is lost."""
+def _check_without_lost(shards: Sequence[ShardRecovery], sources: Sources, survivors: Sequence[Survey]) -> None:
+    """Raise InvalidRequest or QuorumStands unless these shards can be recovered although no node is lost."""
     if sources.ceilings is None:  # older releases reject the record of such a recovery
         raise InvalidRequest("recovering a shard when no node is lost requires release 0.4: upgrade all nodes first")
+    planned = {each.shard for each in shards}
+    may_load = {survey.node for survey in survivors if survey.barred}  # see `ArchivedReplicas.begin`
     for each in shards:
+        if electors := ", ".join(sources.electors(each.shard, planned)):
+            raise QuorumStands(
+                f"shard {each.shard} can still elect a leader with the votes of {electors}: resolve what `moot status` reports "
+                "about these nodes",
+                shard=each.shard,
+            )
         if each.origin is Origin.ARCHIVE:
             raise InvalidRequest(f"the archive can replace shard {each.shard} only if a node is lost: omit --archive")
-        if each.origin is Origin.SURVIVOR and len(each.voters) == 1 and each.source not in each.voters:
+        if each.origin is Origin.NOTHING or (each.origin is Origin.RESERVE and each.source not in may_load):
             raise InvalidRequest(
-                f"{each.source} has a better copy of shard {each.shard} than its only voter. To continue from that copy, "
-                f"{sources.stopping(each.voters)} --dry-run. That also gives up all other replicas on {each.voters[0]}"
-            )
-        if each.origin is Origin.NOTHING or each.voters != (each.source,):
-            raise InvalidRequest(
-                f"shard {each.shard} cannot be recovered without --lost, because it has no sole voter to recover from: name "
+                f"shard {each.shard} cannot be recovered without --lost, because it has no replica to recover from: name "
                 "the nodes that are lost"
             )
 

@@ -155,6 +155,28 @@ class Sources:
             raise LossIncomplete(f"shard {shard} has no majority because {why}: restart {silent[0]}", missing="", shard=shard)
         return True
 
+    def electors(self, shard: ShardId, planned: Collection[ShardId]) -> list[NodeId]:
+        """Return voters that could elect a leader although `has_quorum` is false, or an empty list.
+
+        A candidate counts votes by its own configuration, which may not be the newest. A node that has yet to apply the shard's
+        split will vote too, unless its parent is among the `planned` shards.
+        """
+        replicas = self.replicas(shard)
+        voting, newest = _attached(replicas), _newest_configured(replicas)
+        parents = self.copies_at[self.starts[shard]] if shard != SYSTEM_SHARD and shard in self.starts else ()
+        pending = {each.node for each in parents if not each.replica.detached and each.replica.shard not in planned}
+        pending.difference_update(replicas)
+        ballots = [] if newest is None else [(newest, pending)]
+        ballots += [
+            (candidate, pending | {node for node, voter in voting.items() if voter.newness <= candidate.newness})
+            for candidate in voting.values()
+            if not candidate.is_corrupt
+        ]
+        for each, votes in ballots:
+            if each.voters and has_quorum(frozenset(votes), each.voters, each.outgoing):
+                return sorted(votes.intersection(each.voters + each.outgoing))
+        return []
+
     def is_accounted_for(self, shard: ShardId) -> bool:
         """Return whether every voter of a shard either responds or is declared lost."""
         return not self._unnamed(shard)
@@ -480,7 +502,7 @@ def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None
 
     def merit(node: NodeId) -> tuple[Newness, LogIndex, bool, bool, bool, NodeId]:
         replica = replicas[node]
-        # An only voter that has lost its log is the one source that needs no lost node.
+        # An only voter that has lost its log still wins a tie with its learners.
         is_member = not replica.detached or (voters == (node,) and not replica.reserve)
         return replica.newness, replica.extent.index, not replica.lacks_history, is_member, node in voters, node
 

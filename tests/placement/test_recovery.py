@@ -228,10 +228,10 @@ def test_a_fenced_node_that_responds_is_no_survivor() -> None:
         lost_child([replace(unsplit("a", 5), barred=frozenset({NodeId("b")})), unsplit("b", 9)])
 
 
-def test_a_learner_that_is_ahead_of_the_only_voter_needs_that_voter_to_be_lost() -> None:
+def test_a_learner_that_is_ahead_of_the_only_voter_is_the_source() -> None:
     found = [reserve("a", 5, voters=("a",)), unsplit("b", 9, voters=("a",))]
-    with pytest.raises(InvalidRequest, match="stop a and run: moot shards recover --lost a"):
-        plan_recovery([replace(each, holders={}) for each in found], frozenset(), frozenset({PARENT}))
+    plan = plan_recovery([replace(each, holders={}) for each in found], frozenset(), frozenset({PARENT}))
+    assert {each.source for each in plan.shards} == {"b"}
 
 
 def test_a_rerun_in_a_later_timeline_may_not_give_up_another_copy() -> None:

@@ -224,8 +224,12 @@ class QuorumRecovery:
         gone += [each for each, node in now.places if node == self._node and each != own]
         there, nodes = frozenset(node for each, node in now.places if each not in gone), dict(now.places)
         voters, outgoing = ([nodes[each] for each in half] for half in (now.voters, now.outgoing))
-        is_alone = voters == [self._node] and not outgoing  # it can lose its quorum without losing a node
-        if not (self._barred or is_alone) or (voters and has_quorum(there, voters, outgoing)):
+        is_alone = voters == [self._node] and not outgoing
+        # `vacated` is only the planner's claim, so this node must also know of a loss itself.
+        lacks_log = any(
+            nodes[each] == self._node or self._lost_logs.has_lost(nodes[each], shard, each, now_ms) for each in gone
+        )
+        if not (self._barred or is_alone or lacks_log) or (voters and has_quorum(there, voters, outgoing)):
             raise QuorumStands(f"shard {shard} still has a majority without the lost nodes", shard=shard)
         return gone
 

@@ -9,7 +9,7 @@ import pytest
 from chaos.sim.bare_admin import BareWay, places_of, run_command
 from cluster.core.replicas import survivors
 from cluster.core.replicas.survivors import Survivors
-from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, QuorumStands, StaleConfiguration
+from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, StaleConfiguration
 from cluster.overview import recovery as procedure
 from cluster.overview.calls import ask_one
 from cluster.placement.recovery import plan_recovery
