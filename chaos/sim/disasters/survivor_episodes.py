@@ -354,6 +354,36 @@ async def learner_ahead_of_only_voter(stage: Stage) -> None:
     await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
 
 
+async def only_voter_readable_again(stage: Stage) -> None:
+    """A shard is recovered from a learner. Its only voter then restarts behind a partition, and can read the entry it needs."""
+    node = stage.world.nodes[N1]
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.demote_followers(FIRST)
+    await stage.write()
+    needed = await _save_one_record_ahead(stage)
+    key = keys.log_entry(FIRST, needed)
+    intact = node.disk.get(Family.LOG, key)
+
+    def damage() -> None:
+        _damage_entry(stage, LogIndex(needed - 1))
+        _damage_entry(stage, needed)
+
+    await _restart_after(stage, damage)
+    command = stage.world.loop.begin(stage.try_recovery(only=[FIRST]))
+    await until(lambda: command.done() or any(each.raft.configuration.lineage.forks for each in _running(stage, N2, N3)))
+    if command.done() or intact is None:
+        return  # under some random limits, the entry was not needed
+    command.cancel()
+    stage.partition(N1)
+    await _restart_after(stage, lambda: node.disk.corrupt(Family.LOG, key, intact))
+    await stage.housekeep()
+    if _running(stage, N1):
+        raise Violation("states", f"the former only voter of shard {FIRST} runs beside the recovered replica")
+    stage.end_partitions()
+
+
 async def copy_behind_checkpoint(stage: Stage) -> None:
     """The source's log ends before one of its checkpoints. The missing entries survive on a replica that cannot serve."""
     await stage.elect(FIRST, N1)
