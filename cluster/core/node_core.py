@@ -798,7 +798,7 @@ class NodeCore:
         for node in sorted(self._outbox.resets & (self.connected | self.routers.connected)):
             self._turn.raft_now.setdefault(node, [])
         self.recovery.reopen(now_ms)
-        self._lost_logs.mend()
+        self._lost_logs.mend(self.recovery.is_ending)
         peers = self._heartbeat_peers()
         self._lost_logs.announce(peers)
         self._bundles.collect(peers, now_ms, self._turn)

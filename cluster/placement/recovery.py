@@ -20,7 +20,7 @@ The other survivors are rebuilt like any missing replica.
 Invariant: the old replicas never form a quorum alongside the recovered shard. All survivors fence the lost nodes, so none of
 them contributes to such a quorum. If the lost nodes return, the first survivor that they reach notifies them of their removal.
 A node that no survivor knew of stops as well (`cluster.core.replicas.unsurveyed`).
-A voter that has lost its log needs no fence, because it has durably stopped voting (`cluster.core.replicas.lost_logs`).
+A voter that has lost its log needs no fence, because it never votes again once its node has accepted the plan.
 """
 
 from __future__ import annotations

@@ -20,6 +20,7 @@ durable until then.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import msgspec
@@ -147,12 +148,17 @@ class LostLogs:
         """Mark a lost replica as having a corrupt checkpoint, so that no recovery continues from it."""
         self._salvages[shard] = salvage.as_corrupt(why)
 
-    def mend(self) -> None:
-        """Reopen each sole voter that needs none of its corrupt entries. Called at every heartbeat."""
+    def mend(self, is_ending: Callable[[ShardId, int], bool]) -> None:
+        """Reopen each sole voter that needs none of its corrupt entries. Called at every heartbeat.
+
+        is_ending: see `QuorumRecovery.is_ending`.
+        """
         while self.unexamined:
             shard, _ = self.unexamined.popitem()
             salvage, record = self.salvage(shard), self._held.records[shard]
             if isinstance(salvage, Salvage) and salvage.is_lossless and _is_only_voter(record.lost, salvage.configuration):
+                if is_ending(shard, salvage.configuration.lineage.line):
+                    continue  # a read error was transient, but another node may already lead the recovered shard
                 salvage.write(self._turn.batch)
                 self._held.save(msgspec.structs.replace(record, replica=record.lost, lost=NO_REPLICA, why=""))
                 self._held.open_again(shard)

@@ -305,6 +305,10 @@ class QuorumRecovery:
         """Whether a reserve of this shard is being set aside or moved back."""
         return self._aside.is_moving(shard)
 
+    def is_ending(self, shard: ShardId, line: int) -> bool:
+        """Whether this node has accepted a plan that ends this timeline of a shard."""
+        return shard in self._agreed and self._agreed[shard].extent.line >= line
+
     def is_needed(self, shard: ShardId) -> bool:
         """Whether only a recovery can replace the lost replica of this shard."""
         return self._lost_logs.needs_recovery(shard)
