@@ -66,6 +66,7 @@ class Composer:
             Action.HALT: partial(self._stop, stops.halt),
             Action.CORRUPT_LOG: partial(self._stop, stops.corrupt_log),
             Action.CORRUPT_DOCUMENT: partial(self._stop, stops.corrupt_document),
+            Action.CORRUPT_SYSTEM: self._corrupt_system,
             Action.RESTART: self._restart,
             Action.STRAND: self._strand,
             Action.INTERRUPT: self._interrupt,
@@ -198,6 +199,12 @@ class Composer:
         replicas = [each for each in self._replicas if each.id != SYSTEM_SHARD and each.raft.configuration.voters]
         # Faults on several nodes would leave no quorum for the later steps.
         if replicas := [each for each in replicas if each.node == self._stops.last_node] or replicas:
+            await fault(source.choice(replicas), source)
+
+    async def _corrupt_system(self, source: random.Random) -> None:
+        replicas = [each for each in self._replicas if each.id == SYSTEM_SHARD and each.raft.configuration.voters]
+        if replicas and self._strikes.is_repairable([]):  # this may become the last copy
+            fault = self._stops.corrupt_log if source.random() < 0.75 else self._stops.corrupt_document
             await fault(source.choice(replicas), source)
 
     async def _restart(self, source: random.Random) -> None:

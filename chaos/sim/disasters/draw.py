@@ -76,6 +76,8 @@ PREPARATIONS = {
 STOPS = (Action.HALT, Action.HALT, Action.CORRUPT_LOG, Action.CORRUPT_DOCUMENT)
 STOPPING = 0.5
 """The fraction of composed seeds that stop replicas."""
+SYSTEM_STOPPING = 0.25
+"""The fraction of those seeds that also stop replicas of the system shard."""
 PINNED_WITHOUT_STOPS = frozenset({7870066, 7870072, 7870148, 7871067, 7871109, 7871120, 7873059})
 """The regression seeds that reach their bugs only if no replica is stopped."""
 
@@ -133,6 +135,8 @@ def draw_composed(seed: int) -> Scenario:
         return scenario
     assert scenario.disasters is not None
     steps = tuple(_with_stops(scenario.disasters.steps, source))
+    if (source := Streams(seed).named("composed/system stops")).random() < SYSTEM_STOPPING:
+        steps = tuple(_with_system_stops(steps, source))
     # Only the reads after the repair show what a recovery has lost.
     return replace(scenario, disasters=replace(scenario.disasters, steps=steps, repaired=True))
 
@@ -158,6 +162,15 @@ def _with_stops(steps: tuple[Step, ...], source: random.Random) -> Iterator[Step
         elif step.action is not Action.CUT_OFF or source.random() < 0.5:  # a partition and a stop often leave no quorum
             yield step
     yield from [*sometimes(0.5, Action.WRITE), *sometimes(0.2, Action.CORRUPT_LOG), *sometimes(0.5, Action.RESTART)]
+
+
+def _with_system_stops(steps: tuple[Step, ...], source: random.Random) -> Iterator[Step]:
+    """Yield the steps, and corrupt a replica of the system shard after one or two of them."""
+    places = source.sample(range(len(steps)), source.choice((1, 2)))
+    for place, step in enumerate(steps):
+        yield step
+        if place in places:
+            yield Step(Action.CORRUPT_SYSTEM, source.getrandbits(32))
 
 
 def draw_without_stops(seed: int) -> Scenario:

@@ -167,6 +167,7 @@ class Action(Enum):
     HALT = "a command halts one replica"
     CORRUPT_LOG = "a replica's vote or one of its entries is corrupted"
     CORRUPT_DOCUMENT = "a replica's checkpoint of a document is corrupted"
+    CORRUPT_SYSTEM = "the vote, an entry or the checkpoint of a replica of shard 0 is corrupted"
     RESTART = "a node restarts, and the cause of its halts may be gone"
     STRAND = "a shard's followers become learners, and its only voter is destroyed"
     INTERRUPT = "a recovery is interrupted, or a node restarts during it"

@@ -11,6 +11,7 @@ from chaos.sim.disasters.traffic import KEYS, SPACE
 from chaos.sim.disasters.world import Halt
 from cluster.ids import DocumentId, LogIndex, NodeId
 from cluster.shard.replica import ShardReplica
+from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Family
 
@@ -52,7 +53,8 @@ class Stops:
     async def corrupt_document(self, replica: ShardReplica, source: random.Random) -> None:
         """Corrupt a checkpoint of the replica, which notices that only when it reads the document."""
         prefix = keys.records_prefix(replica.id, replica.cache.generation)
-        self._corrupt(replica, Family.RECORDS, [keys.record(prefix, DocumentId(SPACE, key)) for key in KEYS], source)
+        documents = [DocumentId(SYSTEM_SPACE, SYSTEM_KEY), *[DocumentId(SPACE, key) for key in KEYS]]
+        self._corrupt(replica, Family.RECORDS, [keys.record(prefix, each) for each in documents], source)
         await asyncio.sleep(LOOK_S)
 
     def remove_causes(self) -> None:

@@ -51,6 +51,7 @@ FOUND = {
     7900100: "a shard could not be recovered after one of its two voters had lost its log",
     7900106: "a shard could not be recovered after two of its three voters had lost their logs",
     7900135: "an unsafe isolation in a recovered parent stopped every replica of its child",
+    7901166: "a recovery continued from a corrupt system document, and `moot status` then recommended more recoveries",
 }
 """The regression seeds, each with the bug that it found."""
 
