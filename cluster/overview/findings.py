@@ -85,19 +85,24 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
     leaderless = [shard for shard in data["shards_leaderless"] if shard not in stopped]
     short = [shard for shard in data["shards_under_replicated"] if shard not in stopped]
     away = {row["node_id"] for row in data["nodes"] if row["state"] != "alive"}  # a recovery must account for every node
+    # No recovery can finish if the system shard cannot record it.
+    is_final = any((row["shard"], row.get("kind")) == (SYSTEM_SHARD, "only_copy") for row in data["halted"])
+    restore = "the only copy of shard 0 is corrupt, which rules out a recovery: moot backup restore --help" if is_final else ""
     if stopped:
         text = f"{numbers(stopped)}: no majority of the voters is alive, so no commands are accepted"
         missing = ",".join(sorted(away.union(data["voters_missing"])))
         recover = f"moot shards recover --lost {missing} --dry-run" if missing else "moot shards list"
         choices = f"start the nodes that are down to avoid data loss; if they are permanently lost: {recover}"
-        yield _finding("error", "quorum", text, choices)
+        yield _finding("error", "quorum", text, restore or choices)
     if lost := ",".join(data["recovery_unfinished"]):
         text = f"the recovery without {lost} is not finished"
         missing = ",".join(sorted(away.union(data["recovery_unfinished"])))
         first = "" if missing == lost else "start the other nodes that are down; if they are lost too, "
-        yield _finding("error", "quorum", text, f"{first}continue it: moot shards recover --lost {missing} --dry-run")
+        yield _finding(
+            "error", "quorum", text, restore or f"{first}continue it: moot shards recover --lost {missing} --dry-run"
+        )
     if leaderless:
-        yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", _without_leader(data, leaderless))
+        yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", restore or _without_leader(data, leaderless))
     if short:
         yield _finding("error", "replicas", f"{numbers(short)}: a replica is on a node that is not alive")
     elif not stopped and lacks_copies(data):
@@ -116,7 +121,9 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
     for row in data["halted"]:
         if (row["shard"], row["node_id"]) in lagging:
             continue  # the leader's lag report is more informative
-        yield _finding("error", "halted", text_of(row), remedy_of(row))
+        yield _finding(
+            "error", "halted", text_of(row), restore if restore and row.get("kind") == "only_voter" else remedy_of(row)
+        )
     for told in frozen_warnings(data.get("frozen", ())):
         yield _finding("warning", "frozen", *told)
 

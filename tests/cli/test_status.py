@@ -484,6 +484,14 @@ def test_lost_logs_may_explain_a_shard_without_a_leader(state: str, option: str)
     assert next_step.endswith(f"moot shards recover {option} --dry-run")
 
 
+@pytest.mark.parametrize(("corrupt", "recoveries"), [(0, 0), (4, 4)])
+def test_no_recovery_is_recommended_if_the_system_shard_cannot_record_it(corrupt: int, recoveries: int) -> None:
+    row = {"node_id": "n2", "raft_index": 0, "cause": "checksum mismatch"}
+    halted = [row | {"shard": corrupt, "kind": "only_copy"}, row | {"shard": 3, "kind": "only_voter"}]
+    stuck = {"shards_without_quorum": [1], "shards_leaderless": [2], "recovery_unfinished": ["n1"], "halted": halted}
+    assert sum("moot shards recover" in each["next"] for each in findings(cluster_of(state="dead") | stuck, 0)) == recoveries
+
+
 @pytest.mark.parametrize("known", [{"shards_without_quorum": [1], "voters_missing": ["n2"]}, {"recovery_unfinished": ["n2"]}])
 def test_the_recommended_recovery_names_every_node_that_is_down(known: dict[str, Any]) -> None:
     found = findings({**cluster_of(node_id="n6", state="dead"), **known}, 0)
