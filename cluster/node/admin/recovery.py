@@ -12,7 +12,7 @@ from cluster.core.archiving.evidence import LogEvidence, gather_evidence
 from cluster.core.replicas.archived_replicas import BasePoint
 from cluster.errors import InvalidRequest, NodeAlive, NoReplica, StaleConfiguration, StorageDamaged
 from cluster.gossip.messages import State
-from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.node.admin.context import AdminContext, Row, make_durable, wait_until
 from cluster.node.membership.join_server import register_message
 from cluster.placement.recovery_plan import Cession, RecoveryPlan, ShardRecovery
@@ -27,6 +27,7 @@ from cluster.storage.bundles import BundleStore
 async def survey_replicas(context: AdminContext, request: Row) -> Row:
     """AdminService.SurveyReplicas: report this node's replicas, and which of the supposedly lost nodes it can still reach."""
     lost = _lost_nodes(request)
+    await _verify_system_shard(context)
     await wait_until(lambda: context.core.recovery.is_settled)
     survey = context.core.recovery.survey(lost)
     ceilings = survey.ceilings
@@ -56,6 +57,17 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "codes": [code_hash for code_hash in request.get("codes", ()) if _has_bundle(context, code_hash)],
         "evidence": None if request.get("archive") is None else _evidence_row(context, request["archive"]),
     }
+
+
+async def _verify_system_shard(context: AdminContext) -> None:
+    """Read the system document of a leaderless replica that has not loaded it yet.
+
+    The CLI does not verify a sole copy. But this one is useless if it is corrupt, and once it is recovered, the archive can no
+    longer replace it.
+    """
+    replica = context.core.replicas.get(SYSTEM_SHARD)
+    if replica is not None and len(replica.cache) == 0 and not context.core.routes.is_led(SYSTEM_SHARD):
+        await verify_replica(context, {"shard_id": SYSTEM_SHARD, "after": b""})
 
 
 def _evidence_row(context: AdminContext, question: Row) -> Row:

@@ -421,3 +421,19 @@ def test_the_plan_avoids_a_survivor_with_damage_that_nobody_has_read(damaged, mo
     assert planned(world, *lost).shards[-1].source == "n2"
     assert recover(world, *lost).shards[-1].source == "n1"
     assert world.client("n1").result(Kind.READ, "b")["numbers"] == [0, 1, 1]
+
+
+def test_a_corrupt_system_document_is_found_before_any_node_is_fenced():
+    world, _ = tallies("a", shards=1, registry=True)
+    lose(world, *sorted(LOST))
+    node = world.nodes["n1"]
+    node.core.replicas[0].save_all(node.core._turn)
+    world.run(50)
+    node.crash(lose_unsynced=False)
+    stored, _ = next(iter(node.engine.scan(Family.RECORDS, b"\0\0\0\0", b"\0\0\0\1")))
+    node.engine.corrupt(Family.RECORDS, stored, b"rotten")
+    node.boot()
+    world.run(2_000)
+    assert not node.core.replicas[0].health.damaged
+    with pytest.raises(NothingSurvives, match="no surviving replica of shard 0 is usable"):
+        run_command(command(world, *LOST).plan(), world.run)
