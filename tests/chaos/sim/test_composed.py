@@ -52,6 +52,7 @@ FOUND = {
     7900106: "a shard could not be recovered after two of its three voters had lost their logs",
     7900135: "an unsafe isolation in a recovered parent stopped every replica of its child",
     7901166: "a recovery continued from a corrupt system document, and `moot status` then recommended more recoveries",
+    7901256: "a recovery kept waiting for the split of a corrupt parent, without naming the cause",
 }
 """The regression seeds, each with the bug that it found."""
 
