@@ -213,14 +213,14 @@ def _check_carried_out(sources: Sources, agreed: Continuation) -> None:
     """Verify that a shard with a quorum has the entries that an accepted plan keeps of a range.
 
     A range drops out of the plan as soon as such a shard covers it, even if that is a parent with a stale copy. Raises
-    ApplyHalted if that parent has halted, and otherwise StaleConfiguration.
+    ApplyHalted if that parent has halted or is corrupt, and otherwise StaleConfiguration.
     """
     copies = [each for each in sources.copies_at[agreed.start] if not each.replica.detached]
     owners = [each for each in copies if sources.has_quorum(each.replica.shard)]
     if any(each.reaches(agreed) for each in owners):
         return
     what = f"shard {agreed.shard} is not recovered up to entry {agreed.extent.index}"
-    if owners and all(each.replica.halted_at for each in owners):
+    if owners and all(each.replica.halted_at or each.replica.is_corrupt for each in owners):
         raise ApplyHalted(
             f"{what}, because shard {owners[0].replica.shard} has halted on {owners[0].node} before their split. Apply the "
             "remedy for the halt that `moot status` prints, and then repeat this command"
