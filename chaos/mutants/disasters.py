@@ -521,7 +521,7 @@ def pending_cession_given_up(patch: Patch) -> None:
 
 @mutant("`moot status` believes a shard map that lacks the last moves", _in("unreported-moves"), checker="repairs")
 def outdated_map_believed(patch: Patch) -> None:
-    patch.set(findings, "_without_leader", lambda data: "an election takes seconds")
+    patch.set(findings, "_without_leader", lambda data, shards: "an election takes seconds")
 
 
 @mutant("a recovery trusts a shard map that lags behind the log of shard 0", _in("split-behind-the-map"), checker="repairs")
