@@ -53,6 +53,7 @@ FOUND = {
     7900135: "an unsafe isolation in a recovered parent stopped every replica of its child",
     7901166: "a recovery continued from a corrupt system document, and `moot status` then recommended more recoveries",
     7901256: "a recovery kept waiting for the split of a corrupt parent, without naming the cause",
+    7901408: "the recommended recovery of one shard could not be recorded, because shard 0 had lost its log too",
 }
 """The regression seeds, each with the bug that it found."""
 
