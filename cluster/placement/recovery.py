@@ -86,7 +86,8 @@ def plan_recovery(
             raise UnknownShard(f"there is no shard {shard}")
         if sources.has_quorum(shard) and not lost <= begun:  # otherwise this recovery may have restored the quorum
             raise QuorumStands(f"shard {shard} has a majority of its voters: {', '.join(sources.replicas(shard))}", shard=shard)
-    system, unrecorded = _plan_system(sources, survivors, only)
+    # Without lost nodes, the operator must name shards, but the system shard is needed to record their recovery.
+    system, unrecorded = _plan_system(sources, survivors, only if lost else only | {SYSTEM_SHARD})
     skips_ids = bool(system or unrecorded) and sources.ceilings is not None
     next_shard = _next_block(sources, survivors, lost, begun) if skips_ids else 0
     ranged = plan_ranges(sources, ShardId(next_shard or sources.next_shard), only and only | continued, adopts=True)

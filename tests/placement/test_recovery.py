@@ -230,7 +230,8 @@ def test_a_fenced_node_that_responds_is_no_survivor() -> None:
 
 def test_a_learner_that_is_ahead_of_the_only_voter_is_the_source() -> None:
     found = [reserve("a", 5, voters=("a",)), unsplit("b", 9, voters=("a",))]
-    plan = plan_recovery([replace(each, holders={}) for each in found], frozenset(), frozenset({PARENT}))
+    found = [replace(each, holders={}, replicas=tuple(one for one in each.replicas if one.shard == PARENT)) for each in found]
+    plan = plan_recovery(found, frozenset(), frozenset({PARENT}))
     assert {each.source for each in plan.shards} == {"b"}
 
 
