@@ -90,7 +90,7 @@ def recover(
 
     Before anything changes, each survivor saves a safety copy of its data directory, and keeps it for 7 days.
 
-    If the only voter of a shard has lost part of its log, no node is lost: pass --shard without --lost.
+    If all nodes are running, but too many voters of a shard have lost their logs, pass --shard without --lost.
 
     You can interrupt the command at any time. When you run it again, it computes a new plan, which can keep less data if
     another copy has been lost in the meantime. In a terminal, it asks for confirmation first. Without a terminal, it continues

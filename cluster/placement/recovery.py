@@ -20,6 +20,7 @@ The other survivors are rebuilt like any missing replica.
 Invariant: the old replicas never form a quorum alongside the recovered shard. All survivors fence the lost nodes, so none of
 them contributes to such a quorum. If the lost nodes return, the first survivor that they reach notifies them of their removal.
 A node that no survivor knew of stops as well (`cluster.core.replicas.unsurveyed`).
+A voter that has lost its log needs no fence, because it never votes again once its node has accepted the plan.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ def plan_recovery(
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
     if not (lost or only):
-        raise InvalidRequest("name the nodes that are permanently lost, or a shard whose only voter has lost its log")
+        raise InvalidRequest("name the nodes that are permanently lost, or a shard whose voters have lost their logs")
     _check_lost(surveys, survivors, lost, begun)
     sources = Sources(survivors, lost | begun, archived, wall_ms, line)
     for shard in sorted(only):
@@ -85,14 +86,15 @@ def plan_recovery(
             raise UnknownShard(f"there is no shard {shard}")
         if sources.has_quorum(shard) and not lost <= begun:  # otherwise this recovery may have restored the quorum
             raise QuorumStands(f"shard {shard} has a majority of its voters: {', '.join(sources.replicas(shard))}", shard=shard)
-    system, unrecorded = _plan_system(sources, survivors, only)
+    # Without lost nodes, the operator must name shards, but the system shard is needed to record their recovery.
+    system, unrecorded = _plan_system(sources, survivors, only if lost else only | {SYSTEM_SHARD})
     skips_ids = bool(system or unrecorded) and sources.ceilings is not None
     next_shard = _next_block(sources, survivors, lost, begun) if skips_ids else 0
     ranged = plan_ranges(sources, ShardId(next_shard or sources.next_shard), only and only | continued, adopts=True)
     if system or ranged or unrecorded:
         _check_all_answer(survivors, lost, begun, ranged[0].shard if ranged else SYSTEM_SHARD)
     if not lost:
-        _check_only_voters([*system, *ranged], sources)
+        _check_without_lost([*system, *ranged], sources, survivors)
     dead = tuple(sorted(each.shard for each in ranged if each.origin is Origin.NOTHING))
     # If an unusable copy remains, the plan is more informative than this error.
     gone = [each.shard for each in ranged if each.shard in dead and not sources.copies_at[each.start]]
@@ -212,14 +214,14 @@ def _check_carried_out(sources: Sources, agreed: Continuation) -> None:
     """Verify that a shard with a quorum has the entries that an accepted plan keeps of a range.
 
     A range drops out of the plan as soon as such a shard covers it, even if that is a parent with a stale copy. Raises
-    ApplyHalted if that parent has halted, and otherwise StaleConfiguration.
+    ApplyHalted if that parent has halted or is corrupt, and otherwise StaleConfiguration.
     """
     copies = [each for each in sources.copies_at[agreed.start] if not each.replica.detached]
     owners = [each for each in copies if sources.has_quorum(each.replica.shard)]
     if any(each.reaches(agreed) for each in owners):
         return
     what = f"shard {agreed.shard} is not recovered up to entry {agreed.extent.index}"
-    if owners and all(each.replica.halted_at for each in owners):
+    if owners and all(each.replica.halted_at or each.replica.is_corrupt for each in owners):
         raise ApplyHalted(
             f"{what}, because shard {owners[0].replica.shard} has halted on {owners[0].node} before their split. Apply the "
             "remedy for the halt that `moot status` prints, and then repeat this command"
@@ -240,21 +242,24 @@ def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begu
         raise LossIncomplete(message, missing=names, shard=shard)
 
 
-def _check_only_voters(shards: Sequence[ShardRecovery], sources: Sources) -> None:
-    """Raise InvalidRequest unless these shards can be recovered although no node is lost."""
+def _check_without_lost(shards: Sequence[ShardRecovery], sources: Sources, survivors: Sequence[Survey]) -> None:
+    """Raise InvalidRequest or QuorumStands unless these shards can be recovered although no node is lost."""
     if sources.ceilings is None:  # older releases reject the record of such a recovery
         raise InvalidRequest("recovering a shard when no node is lost requires release 0.4: upgrade all nodes first")
+    planned = {each.shard for each in shards}
+    may_load = {survey.node for survey in survivors if survey.barred}  # see `ArchivedReplicas.begin`
     for each in shards:
+        if electors := ", ".join(sources.electors(each.shard, planned)):
+            raise QuorumStands(
+                f"shard {each.shard} can still elect a leader with the votes of {electors}: resolve what `moot status` reports "
+                "about these nodes",
+                shard=each.shard,
+            )
         if each.origin is Origin.ARCHIVE:
             raise InvalidRequest(f"the archive can replace shard {each.shard} only if a node is lost: omit --archive")
-        if each.origin is Origin.SURVIVOR and len(each.voters) == 1 and each.source not in each.voters:
+        if each.origin is Origin.NOTHING or (each.origin is Origin.RESERVE and each.source not in may_load):
             raise InvalidRequest(
-                f"{each.source} has a better copy of shard {each.shard} than its only voter. To continue from that copy, "
-                f"{sources.stopping(each.voters)} --dry-run. That also gives up all other replicas on {each.voters[0]}"
-            )
-        if each.origin is Origin.NOTHING or each.voters != (each.source,):
-            raise InvalidRequest(
-                f"shard {each.shard} cannot be recovered without --lost, because it has no sole voter to recover from: name "
+                f"shard {each.shard} cannot be recovered without --lost, because it has no replica to recover from: name "
                 "the nodes that are lost"
             )
 

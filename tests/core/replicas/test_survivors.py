@@ -367,16 +367,40 @@ def test_a_later_plan_forfeits_only_the_copies_that_the_agreed_one_names():
         later.check_within(agreed)
 
 
-def test_without_a_lost_node_only_an_only_voter_is_recovered():
-    def plan(*replicas):
-        alone = replace(survey(*replicas), holders=dict.fromkeys((0, 1), ("n1",)))
-        others = [replace(alone, node=node, replicas=()) for node in sorted(LOST)]
-        return plan_recovery([replace(each, starts=each.starts[:2]) for each in (alone, *others)], frozenset(), frozenset({1}))
+def plan_without_lost(shard, **held):
+    """Plan the recovery of a shard while all three nodes respond. `held` has each node's replicas."""
+    surveys = [replace(survey(*held.get(node, ())), node=node) for node in THREE]
+    surveys = [replace(each, starts=each.starts[: shard + 1]) for each in surveys]
+    return [each.source for each in plan_recovery(surveys, frozenset(), frozenset({shard})).shards]
 
-    damaged = replace(replica(1, 120, ("n1",), HASH_SPACE), detached=True)
-    assert [each.source for each in plan(damaged).shards] == ["n1"]
+
+def lost_log(shard, last, voters):
+    return replace(replica(shard, last, voters, HASH_SPACE), detached=True, stopped=True)
+
+
+@pytest.mark.parametrize("voters", [THREE[:1], THREE[:2], THREE])
+@pytest.mark.parametrize(("last", "source"), [(110, "n1"), (130, "n2")])
+def test_without_a_lost_node_the_newest_copy_is_recovered(voters, last, source):
+    intact = replica(1, last, voters, HASH_SPACE)
+    assert plan_without_lost(1, n1=[lost_log(1, 120, voters)], n2=[intact], n3=[lost_log(1, 100, voters)]) == [source]
+
+
+def test_without_a_lost_node_no_shard_is_copied_from_a_reserve_of_its_parent():
     with pytest.raises(InvalidRequest, match="name the nodes that are lost"):
-        plan(replace(damaged, voters=THREE))
+        plan_without_lost(2, n1=[replica(1, 130, ("n1",), HASH_SPACE // 2)], n2=[lost_log(1, 120, THREE)])
+
+
+def test_voters_that_missed_a_configuration_change_can_still_elect_a_leader():
+    joint, older = replace(lost_log(1, 121, THREE[:2]), outgoing=THREE), replica(1, 120, THREE, HASH_SPACE)
+    with pytest.raises(QuorumStands, match="n2, n3"):
+        plan_without_lost(1, n1=[joint], n2=[older], n3=[older])
+    assert plan_without_lost(1, n1=[joint], n2=[replace(joint, detached=False, stopped=False)], n3=[older]) == ["n2"]
+
+
+def test_voters_that_have_yet_to_apply_a_split_can_still_elect_a_leader():
+    parent = replica(1, 120, THREE, HASH_SPACE)
+    with pytest.raises(QuorumStands, match="n2, n3"):
+        plan_without_lost(2, n1=[replace(parent, end=HASH_SPACE // 2), lost_log(2, 121, THREE)], n2=[parent], n3=[parent])
 
 
 @pytest.mark.parametrize("damaged", ["record", "record beside a lost log", "unapplied entry"])
@@ -413,3 +437,19 @@ def test_the_plan_avoids_a_survivor_with_damage_that_nobody_has_read(damaged, mo
     assert planned(world, *lost).shards[-1].source == "n2"
     assert recover(world, *lost).shards[-1].source == "n1"
     assert world.client("n1").result(Kind.READ, "b")["numbers"] == [0, 1, 1]
+
+
+def test_a_corrupt_system_document_is_found_before_any_node_is_fenced():
+    world, _ = tallies("a", shards=1, registry=True)
+    lose(world, *sorted(LOST))
+    node = world.nodes["n1"]
+    node.core.replicas[0].save_all(node.core._turn)
+    world.run(50)
+    node.crash(lose_unsynced=False)
+    stored, _ = next(iter(node.engine.scan(Family.RECORDS, b"\0\0\0\0", b"\0\0\0\1")))
+    node.engine.corrupt(Family.RECORDS, stored, b"rotten")
+    node.boot()
+    world.run(2_000)
+    assert not node.core.replicas[0].health.damaged
+    with pytest.raises(NothingSurvives, match="no surviving replica of shard 0 is usable"):
+        run_command(command(world, *LOST).plan(), world.run)
