@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
+FAST_MS = 3_600_000
 
 
 async def lost_before_fork(stage: Stage) -> None:
@@ -305,6 +306,50 @@ async def time_before_two_recoveries(stage: Stage) -> None:
     pasts = plan.pasts
     if short := [shard for shard, end in ends.items() if pasts[shard].last < end or not pasts[shard].lineage.includes(0, end)]:
         raise Violation("losses", f"a restore omits commands of the shards {short}, and reports {plan.left_out}")
+
+
+async def lines_out_of_order(stage: Stage) -> None:
+    """A recovery runs with a fast clock, and its source is destroyed. The next continues a reserve under a lower number."""
+    world, shards = stage.world, (SYSTEM_SHARD, FIRST)
+    await stage.complete_archive()
+    for shard in shards:
+        await stage.elect(shard, N3)
+        await stage.demote_followers(shard)
+        stage.ignore_invitations(N2, shard)
+    stage.partition(N2)
+    await stage.write()
+    await stage.traffic.deploy()
+    await stage.housekeep()
+    stage.destroy(N3)
+    with patch.object(type(world.machines.places[0].way), "wall_ms", lambda _: world.true_wall_ms + FAST_MS):
+        command = world.loop.begin(stage.try_recovery(N3))
+        await until(lambda: {shard for shard, _ in world.growth.forked}.issuperset(shards))
+        archive = world.stores.archive_of(world.machines.cluster)
+        await until(lambda: all(max(read_catalog(archive).lines.of(shard).items())[1].bases for shard in shards))
+        await stage.ship()
+        command.cancel()
+    stage.destroy(N1)
+    await stage.try_recovery(N1, N3)
+    await stage.write()
+    await stage.housekeep()
+    lines = {shard: world.nodes[N2].core.replicas[shard].raft.configuration.lineage.line for shard in shards}
+    plan = plan_restore(archive)
+    for shard, line in lines.items():
+        if plan.pasts[shard].lineage.line != line and not any(row.shard == shard and row.commands for row in plan.left_out):
+            raise Violation("losses", f"a restore silently omits all commands of shard {shard} since its last recovery")
+    await stage.let_operator_work(lambda: len(world.machines.existing) > 1)
+    joined = world.machines.existing[-1].name
+    await stage.add_voter(FIRST, joined)
+    await stage.ship()
+    stage.destroy(joined)
+    for order in (await stage.dry_run(N1, N3, joined, only=frozenset(), archive=True)).shards:
+        if order.kept[0] != lines[order.shard] and not order.needs_give_up:
+            raise Violation("losses", f"a recovery silently returns shard {order.shard} to an abandoned timeline")
+    world.stores.replace()
+    world.archives.exchanged(emptied=False)
+    stage.restart(N2)
+    await stage.recover()
+    await stage.complete_archive()
 
 
 async def time_in_damaged_reshipped_log(stage: Stage) -> None:
