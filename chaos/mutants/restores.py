@@ -152,6 +152,16 @@ def dead_end_ignored(patch: Patch) -> None:
     patch.set(catalog.Catalog, "is_later_dead_end", lambda *arguments: False)
 
 
+@mutant("a restore trusts the order of timeline numbers", _in("lines-out-of-order"), checker="losses")
+def restore_trusts_numbers(patch: Patch) -> None:
+    patch.set(omissions, "abandoned_until_ms", lambda *arguments: math.inf)
+
+
+@mutant("a recovery trusts the order of timeline numbers", _in("lines-out-of-order"), checker="losses")
+def recovery_trusts_numbers(patch: Patch) -> None:
+    patch.set(survivors, "abandoned_until_ms", lambda *arguments: math.inf)
+
+
 @mutant("a target time hides a base that is ahead of the log", _in("time-after-unlogged-base"), checker="losses")
 def unlogged_base_cut_off(patch: Patch) -> None:
     patch.set(catalog, "_has_base_beyond_log", lambda *arguments: False)

@@ -32,6 +32,7 @@ restore          plans a restore, and writes checkpoints, logs, code and cluster
 survivors        the archive as a source for a quorum recovery
 provenance       checks that an archive belongs to the same history as the survivors
 log_dates        finds the nodes whose log objects may be newer than their dates
+line_order       detects a timeline that is newer than one with a higher number
 unreadable       finds the unreadable objects that may contain entries beyond a plan
 recovery_checks  rejects a recovery that would lose data because of an unreadable object
 history          reads a document's old commands after the nodes have deleted them

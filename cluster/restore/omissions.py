@@ -15,6 +15,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from functools import cache, partial
 from typing import NamedTuple
 
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
@@ -23,6 +24,7 @@ from cluster.restore.abandoned import is_same_entry
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.consistency import Ending, LeftOut, commands_of, newest_restored_ms, restored_ms_at
 from cluster.restore.layout import Layout
+from cluster.restore.line_order import abandoned_until_ms
 from cluster.restore.ownership import ProvenRanges
 from cluster.restore.restore_source import Base, LogSegment, RestoreSource, last_unlogged
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -119,6 +121,7 @@ class _Audit:
         self._archive = archive
         self._catalog = catalog
         self._proven = ProvenRanges(catalog)
+        self._abandoned_until_ms = cache(partial(abandoned_until_ms, catalog.lines))
         self._starts = [each.start for each in layout.shards]
         self._ranges = [
             _Range(each.shard, each.start, each.end, source.shard, source.start, layout.pasts[each.shard])
@@ -197,13 +200,22 @@ class _Audit:
 
     def _doubtful(self) -> Iterator[LogSegment]:
         """Yield the segments that must be read, because some range that they may affect is not proven to contain them."""
-        for (shard, number), line in self._catalog.lines.items():
-            for segment in [each for chain in line.chains() for each in chain if each.time_ms and shard != SYSTEM_SHARD]:
-                ranges = self._within(*self._proven.widest(shard, number, segment.first))
-                if not all(self._contains(each.past, segment, segment.last) for each in ranges):
+        for line in self._catalog.lines.values():
+            for segment in [each for chain in line.chains() for each in chain if each.time_ms]:
+                if self._is_doubtful(segment):
                     yield segment
                 if segment.time_ms > self._catalog.at_ms:
                     break
+
+    def _is_doubtful(self, segment: LogSegment) -> bool:
+        if segment.shard == SYSTEM_SHARD:
+            return self._outlives(segment.line, segment.time_ms, self._system)
+        ranges = self._within(*self._proven.widest(segment.shard, segment.line, segment.first))
+        return not all(self._contains(each.past, segment, segment.last) for each in ranges)
+
+    def _outlives(self, line: int, time_ms: int, hashes: _Range) -> bool:
+        """Whether a timeline's state at `time_ms` is newer than the source of these hashes, despite its lower number."""
+        return time_ms > self._abandoned_until_ms(hashes.source, hashes.past.lineage, line)
 
     def _contains(self, past: RestoreSource, segment: LogSegment, index: LogIndex) -> bool:
         """Whether a source replays a segment's log at an index, or starts at a later base of the same history."""
@@ -222,6 +234,8 @@ class _Audit:
 
     def _is_omitted(self, segment: LogSegment, index: LogIndex, payload: bytes, at: int) -> bool:
         """Whether an entry's command for the hash `at` may have run, and is neither restored nor abandoned."""
+        if segment.shard == SYSTEM_SHARD:
+            return self._outlives(segment.line, entry_time_ms(payload), self._system)
         start, end = self._proven.widest(segment.shard, segment.line, index)
         (hashes,) = self._within(at, at + 1)
         return start <= at < end and not (
@@ -235,7 +249,7 @@ class _Audit:
         if hashes.source != shard and time_ms > self._recovered_ms:
             return False  # the shard may have outlived the recovery
         lineage = hashes.past.lineage
-        return any(
+        return not self._outlives(line, time_ms, hashes) and any(
             number > line
             and ((number + 1) * 1000 <= self._catalog.at_ms or max(time_ms, number * 1000) <= self._recorded_ms.get(fork, -1))
             and (shard == SYSTEM_SHARD or self._proven.has_owned(lineage.until(fork), hashes.start, hashes.end))

@@ -6,6 +6,7 @@ import math
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import chain, pairwise
 
 from cluster.archive.bases import Records
@@ -20,6 +21,7 @@ from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
 from cluster.restore.dependencies import Lacks, Load
 from cluster.restore.erased import erased_key_hashes, lost_erasures
 from cluster.restore.fallback import fall_back
+from cluster.restore.line_order import abandoned_until_ms
 from cluster.restore.overlaps import Overlaps, has_taken_over, successors_of
 from cluster.restore.provenance import Provenance
 from cluster.restore.restore_source import Base, LogSegment, RestoreSource
@@ -132,7 +134,7 @@ class ArchiveSource:
         Each of these warnings requires `--give-up`.
         """
         placed = self._known.union(each.shard for each in self.histories)
-        shards = [self._name_unknown_children(each) for each in plan.shards]
+        shards = [self._name_newer_lines(self._name_unknown_children(each)) for each in plan.shards]
         for (shard, number), line in sorted(self._catalog.lines.items()):
             last = max([each.last for each in line.segments if each.first <= each.last], default=0)
             if last and shard not in placed:
@@ -161,6 +163,18 @@ class ArchiveSource:
             if not has_taken_over(self.archive, self._pasts[source], child):
                 has = f"the archive has entries of shard {child.shard} in this range, up to {child.last_index}"
                 order = order.abandoning(child.shard, f"{has}: they are lost")
+        return order
+
+    def _name_newer_lines(self, order: ShardRecovery) -> ShardRecovery:
+        """Warn of the timelines that are newer than the source, despite their lower numbers (`cluster.restore.line_order`)."""
+        source = order.archived
+        if order.origin is not Origin.ARCHIVE or source is None:
+            return order
+        until_ms = partial(abandoned_until_ms, self._catalog.lines, source.shard, self._pasts[source].lineage)
+        inside = [each for each in self.histories if each.shard == order.shard or order.start < each.start < order.end]
+        for shard in sorted({each.shard for each in inside if each.time_ms > until_ms(each.line)}):
+            has = f"shard {shard} has newer commands in a timeline with a lower number, as after a recovery with a wrong clock"
+            order = order.abandoning(shard, f"{has}: they are lost, unless a survivor has them and you omit --archive")
         return order
 
     def _proven_line(self, order: ShardRecovery) -> int:

@@ -1,0 +1,31 @@
+"""Checks the order of timeline numbers against the times of commands.
+
+A number comes from the operator's clock. If that clock was fast and the recovery's source is lost, the next recovery may not
+know the number, and gives the live timeline a lower one:
+
+    timeline 0            1 ─── 11 ─── 24
+    timeline 1780003600                 └ 25 ─ 30               abandoned
+    timeline 1780000600          └ 12 ──────────────── 900
+
+The nodes' clocks can be wrong too, so plans still choose sources by number. They only report the commands that contradict it.
+"""
+
+from __future__ import annotations
+
+import math
+
+from cluster.ids import ShardId
+from cluster.raft.lineage import Lineage
+from cluster.restore.restore_source import LogLineage, LogLineages
+
+
+def abandoned_until_ms(lines: LogLineages, shard: ShardId, lineage: Lineage, other: int) -> float:
+    """Return the latest time at which timeline `other` can have run a command, if this history of a shard replaced it.
+
+    Returns infinity unless the numbers are the only evidence that `other` is the earlier one.
+    """
+    if not lineage.lines or other > lineage.line or other in (0, *lineage.numbers):
+        return math.inf
+    line = lines.get((shard, lineage.line)) or LogLineage(lineage)
+    times = [each.time_ms for each in line.segments if each.first >= lineage.fork] + [each.end.began_ms for each in line.bases]
+    return max(times, default=0) or (lineage.line + 1) * 1000
