@@ -582,6 +582,8 @@ _episode(nodes=4, quiet=True, extra_ms=30_000.0)(history_episodes.move_after_his
 _episode(nodes=4, quiet=True, extra_ms=30_000.0)(history_episodes.move_with_corrupt_history)
 _episode(quiet=True, extra_ms=10_000.0)(history_episodes.recovery_during_handover)
 _episode(quiet=True, extra_ms=30_000.0)(history_episodes.handover_beside_source)
+_episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(history_episodes.base_during_handover)
+_episode(archive=FREQUENT_BASES, quiet=True, extra_ms=30_000.0)(history_episodes.handover_to_loaded_child)
 _episode(nodes=4, quiet=True, extra_ms=30_000.0)(history_episodes.erasure_in_history_gap)
 _episode(archive=PROMPT, quiet=True)(copy_episodes.base_over_corrupt_reserve)
 _episode(archive=PROMPT, quiet=True)(copy_episodes.base_after_confirmation)

@@ -100,6 +100,35 @@ async def handover_beside_source(stage: Stage) -> None:
         _expect_rows(stage, N2, child, moved)
 
 
+async def base_during_handover(stage: Stage) -> None:
+    """The archive replaces a corrupt parent that has not handed over its history. The child keeps its quorum."""
+    child, moved = await _split_without_handover(stage)
+    await stage.elect(child, N1)
+    await stage.demote_followers(child)
+    await stage.complete_archive()
+    await stage.write()
+    await _replace_from_archive(stage, FIRST)
+    _expect_rows(stage, N1, child, moved)
+    stage.restart(N1)
+
+
+async def handover_to_loaded_child(stage: Stage) -> None:
+    """A base that follows an erasure replaces a corrupt child. Its parent has yet to hand over the erased rows."""
+    child, moved = await _split_without_handover(stage)
+    key = stage.key_in(child)
+    erased = {row for row in moved if keys.history_document_of(row).key == key}
+    await stage.erase_history(key)
+    for _ in range(3):
+        await stage.write([key], times=8)
+        await stage.housekeep()  # the child starts a base
+    if "erasures" in await _replace_from_archive(stage, child):
+        await stage.erase_history(key)
+        await stage.housekeep()  # the erasure is stored
+    if erased & _rows(stage, N1, child):
+        raise Violation("losses", f"the erasure of {key} is undone without a warning")
+    stage.restart(N1)
+
+
 async def erasure_in_history_gap(stage: Stage) -> None:
     """The only survivor has skipped an erasure through a snapshot, and still has the erased rows."""
     node, shard = stage.world.nodes[N1], await _split_off_history(stage)
@@ -126,10 +155,35 @@ async def erasure_in_history_gap(stage: Stage) -> None:
     stage.restart(N1)
 
 
-async def _caution(stage: Stage, shard: ShardId, *lost: NodeId) -> str:
+async def _caution(stage: Stage, shard: ShardId, *lost: NodeId, archive: bool = False) -> str:
     """Return the warnings of a dry run about one shard."""
-    plan = await stage.dry_run(*lost, only=frozenset())
+    plan = await stage.dry_run(*lost, only=frozenset(), archive=archive)
     return next(each.caution for each in plan.shards if each.shard == shard)
+
+
+async def _split_without_handover(stage: Stage) -> tuple[ShardId, set[bytes]]:
+    """Split the first shard, and pause the handover on N1. Return the child and the rows that it is to inherit."""
+    await stage.elect(FIRST, N3)
+    await stage.write()
+    await stage.housekeep()  # N1 has applied these entries
+    rows = _rows(stage, N1, FIRST)
+    stage.ignore_history(N1)
+    setattr(stage.world.nodes[N1].core._splits, "_erase", lambda *_: None)  # noqa: B010
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    return child, {row for row in rows if keys.history_document_of(row).key in stage.keys_in(child)}
+
+
+async def _replace_from_archive(stage: Stage, shard: ShardId) -> str:
+    """Recover a shard whose only survivor, N1, is corrupt. Then finish the paused handover, and return the plan's warnings."""
+    node = stage.world.nodes[N1]
+    await stage.ship()
+    stage.destroy(N2, N3)
+    node.ask(lambda core, _: core.replicas[shard].found_unreadable("asked for by the simulation", core._turn))
+    caution = await _caution(stage, shard, N2, N3, archive=True)
+    await stage.try_recovery(N2, N3)
+    vars(node.core._splits).pop("_erase", None)
+    await until(lambda: node.core.replicas[FIRST].stored.leaving is None)
+    return caution
 
 
 async def _split_off_history(stage: Stage) -> ShardId:
