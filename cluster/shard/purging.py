@@ -173,7 +173,17 @@ class Sweeper:
 
     def sweep(self, on_freed: Callable[[], None]) -> Job:
         """Delete the histories of purged documents. `on_freed` is called when a deleted space has left the replica."""
+        stored = self._replica.stored
+        while True:
+            arrivals = stored.history_arrivals
+            yield from self._sweep_spaces(on_freed)
+            if self._is_overtaken or arrivals == stored.history_arrivals:
+                return
+            yield PAUSE_MS
+
+    def _sweep_spaces(self, on_freed: Callable[[], None]) -> Job:
         replica, cache = self._replica, self._replica.cache
+        arrivals = replica.stored.history_arrivals
         for space in cache.purged.unswept:
             through = cache.purged.through
             if not cache.floor(space).deleted or self._is_in_use(space):
@@ -183,7 +193,7 @@ class Sweeper:
             elif self._next_history(DocumentId(space, "")) is not None:
                 yield from self._free(space)
                 on_freed()
-            if self._is_overtaken:
+            if self._is_overtaken or arrivals != replica.stored.history_arrivals:  # rows may have arrived behind the sweep
                 return
             if cache.purged.through == through or not cache.floor(space).deleted:  # otherwise more history may be left
                 unswept = tuple(each for each in cache.purged.unswept if each != space)

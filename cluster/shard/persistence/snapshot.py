@@ -93,6 +93,7 @@ class StoredShard:
     leaving: the remaining data of documents that a split has moved, if any.
     old_history: maintains the starting checkpoints of truncated histories. None if all histories are complete.
     asked_in_vain: whether repeated requests to the peers for the missing history have failed.
+    history_arrivals: a counter that increases whenever missing history may have arrived.
     inherits_until_ms: a time on the node's clock. After a split, this replica assumes until then that the local replica of the
     parent shard is handing over the missing history.
     """
@@ -107,6 +108,7 @@ class StoredShard:
         "_records",
         "asked_in_vain",
         "damaged",
+        "history_arrivals",
         "inherits_until_ms",
         "lacking",
         "leaving",
@@ -133,6 +135,7 @@ class StoredShard:
         self.lacking = self._load_lacking()
         cache.awaits_history = self.lacking is not None
         self.asked_in_vain = False
+        self.history_arrivals = 0
         self.inherits_until_ms = 0.0
         self.damaged = self._load_damage()
         self.leaving = self._load_leaving()
@@ -486,6 +489,7 @@ class StoredShard:
 
     def _note_lacking(self, lacking: Lacking | None, batch: Batch) -> None:
         self.lacking = lacking
+        self.history_arrivals += 1
         self._cache.awaits_history = lacking is not None
         purged = self._cache.purged  # the rows may come from a peer that has not applied a purge
         self._cache.note_purged(msgspec.structs.replace(purged, unswept=tuple(sorted(purged.floors))), batch)

@@ -14,7 +14,7 @@ from cluster.access import Grant, Role
 from cluster.core.config import CoreConfig
 from cluster.documents.deploy.bundle import from_source
 from cluster.gateway.admin import from_dict, to_dict
-from cluster.ids import DocumentId, ShardId
+from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.node.admin import documents
 from cluster.node.admin.context import EpochsRead
 from cluster.overview.history import exported_from
@@ -146,6 +146,25 @@ def test_a_replica_that_skips_a_purge_loses_the_history_and_learns_the_floor(reu
     world.run_until(lambda: not replica.incomplete and not replica.cache.purged.unswept)
     assert (replica.cache.generation, replica.cache.floor("tally").epoch) == (1, 1)
     assert replica.stored.history.epochs(DocumentId("tally", KEY)) == ([2] if reused else [])
+
+
+def test_history_that_arrives_behind_a_running_sweep_is_swept() -> None:
+    world, client = started()
+    client.create(KEY, "zebra")
+    replica, turn = client.node.core.replicas[SHARD], client.node.core._turn
+    rows = replica.stored.history.scan_all(None, 1 << 20)
+    erase(client)
+    await_purge(world)
+    replica.stored._lack(LogIndex(0), replica.applied, 0, turn.batch)
+    replica.stored.asked_in_vain = True
+    sweep = purging.Sweeper(replica, turn, lambda: world.now_ms, lambda *_: None).sweep(lambda: None)
+    assert [next(sweep), next(sweep)] == [0.0, 0.0]  # it has passed both remaining documents
+    replica.stored.write_history(rows, b"", turn)
+    client.result(Kind.SEND, "other", "add", {"amount": 1})
+    assert Family.HISTORY in traces(world)
+    list(sweep)
+    client.result(Kind.SEND, "other", "add", {"amount": 1})
+    assert Family.HISTORY not in traces(world)
 
 
 @pytest.mark.parametrize("purged_first", [False, True])
