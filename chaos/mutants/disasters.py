@@ -47,6 +47,7 @@ from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals import expiry
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system import recoveries
+from cluster.storage.history import erase_history
 from cluster.storage.records import RecordStore
 
 MUTANTS, mutant = collector()
@@ -378,6 +379,11 @@ def partial_history_refused(patch: Patch) -> None:
 @mutant("a recovery interrupts a history handover", _in("recovery-during-handover"), checker="losses")
 def handover_interrupted(patch: Patch) -> None:
     patch.set(Reserves, "_is_in_handover", lambda reserves, shard: False)
+
+
+@mutant("a base deletes history that a child has yet to inherit", _in("base-during-handover"), checker="losses")
+def handover_erased_by_base(patch: Patch) -> None:
+    patch.set(StoredShard, "erase_own_history", lambda stored, shard, end, batch: erase_history(shard, batch))
 
 
 @mutant("a parent that has yet to cede a range outranks its child", _in("cession-behind-halt"), checker="losses")

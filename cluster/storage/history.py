@@ -12,7 +12,7 @@ Invariant: `read` returns consecutive commands of one epoch. A gap raises Histor
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from cluster.errors import HistoryTrimmed, StorageDamaged
@@ -262,6 +262,17 @@ class HistoryStore:
         """Delete the histories of all documents of a space."""
         prefix = keys.history_space(self._shard, space)
         batch.delete_range(_HISTORY, prefix, keys.after_prefix(prefix))
+
+    def delete_except(self, batch: Batch, keeps: Callable[[DocumentId], bool]) -> None:
+        """Delete all histories except the stored ones that `keeps` selects. Reads one key of each. Raises StorageDamaged."""
+        start = shard = keys.history_shard(self._shard)
+        document: DocumentId | None = None
+        while (document := self.next_document(document)) is not None:
+            if keeps(document):
+                prefix = keys.history_document(self._shard, document)
+                batch.delete_range(_HISTORY, start, prefix)
+                start = keys.after_prefix(prefix)
+        batch.delete_range(_HISTORY, start, shard + b"\xff")
 
     def _one(self, start: bytes, end: bytes, *, reverse: bool = False) -> StoredCommands | None:
         for key, value in self._engine.scan(_HISTORY, start, end, limit=1, reverse=reverse):

@@ -37,7 +37,6 @@ from cluster.shard.persistence.snapshot import Piece, ShardMetadata
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import Shard
-from cluster.storage.history import erase_history
 from cluster.storage.keys import document_of
 
 
@@ -141,7 +140,8 @@ class ArchivedReplicas:
         del self._staged[order.shard]
         replica.stored.write([], base.through, turn)
         held.stop(order.shard)
-        erase_history(order.shard, turn.batch)  # it may be from another timeline, or contain since-erased documents
+        # The history may be from another timeline, or contain since-erased documents.
+        replica.stored.erase_own_history(order.shard, order.end, turn.batch)
         meta = SnapshotMeta(base.index, base.term, configuration, base.index)
         replica.stored.switch(meta, ShardMetadata(base.time_ms), applied=LogIndex(0), resets_log=True, turn=turn)
         replica.stored.note_damage("", turn.batch)

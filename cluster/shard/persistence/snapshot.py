@@ -252,6 +252,19 @@ class StoredShard:
             self.leaving = None
             self._records.interval = None
 
+    def erase_own_history(self, shard: ShardId, end: int, batch: Batch) -> None:
+        """Delete the history before a base replaces the hashes up to `end`, but keep the rows that a child has yet to inherit.
+
+        If those cannot be kept, the handover is cancelled, because its completion would mark the child's history as complete.
+        """
+        if self.leaving is not None:
+            if end <= self._cache.interval[1]:
+                with suppress(StorageDamaged):
+                    self._history.delete_except(batch, lambda document: not self._cache.owns(*document))
+                    return
+            self._records.put_transfer_note(batch, keys.SHARD_LEAVING, None)
+        erase_history(shard, batch)
+
     def _load_leaving(self) -> SplitLeftovers | None:
         """Load the cleanup state of the last split. If it is unreadable, assume that data remains for an unknown child."""
         heir = SplitChild(NO_HEIR, 0)

@@ -59,6 +59,7 @@ RARER = (
     "second_voter_trusted",
     "partial_history_refused",
     "handover_interrupted",
+    "handover_erased_by_base",
     "ceded_range_in_new_line",
     "earlier_cession_overlooked",
     "second_reserve_unnamed",
