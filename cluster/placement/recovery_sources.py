@@ -324,7 +324,10 @@ class Sources:
         if not nodes:
             return order
         order = replace(order, history_deleted=history.point)
-        return order.warned(f"the command history on {nodes} is deleted: `moot doc log` will begin after entry {history.point}")
+        caution = f"the command history on {nodes} is deleted: `moot doc log` will begin after entry {history.point}"
+        if order.start and any(each.shard != order.shard or each.lacks_history for _, each in copies if not each.loaded):
+            caution += ", unless a parent shard still hands over older commands, so repeat any erasures since the split"
+        return order.warned(caution)
 
     def _caution(self, shard: ShardId, chosen: ArchivedHistory, others: Sequence[ArchivedHistory]) -> str:
         """Return a warning if there are signs of later entries that the chosen archived history does not include."""
