@@ -16,6 +16,7 @@ The directory has these files in addition to RocksDB's own:
               records the last durable change (cluster/storage/wal_recovery.py).
     RESERVE   space for writes while the disk is full (cluster/storage/reserve.py)
     ERASED*   deleted large files and spaces whose bytes may still be in other files here (cluster/storage/erased.py)
+    COPY      marks a checkpoint. It is never compacted, because a compaction that reads a corrupt block stops all writes.
 
 Invariants: after a failed sync, or any error that leaves durability unknown, every call raises that error. A directory that is
 in use, too new or corrupt is not modified, except that unsynced writes may be discarded.
@@ -81,6 +82,7 @@ RECOVERY_SLACK_BYTES: Final = 2 * MIB
 """Extra space for the small files that RocksDB creates when it opens a directory."""
 FILE_NUMBER: Final = re.compile(r"^ (\d+):", re.MULTILINE)
 """Matches the number of each table file in RocksDB's listing of a column family."""
+COPY_FILE = "COPY"
 FORMAT_FILE = "FORMAT"
 OWNER_FILE = "OWNER"
 SYNCED_FILE = "SYNCED"
@@ -115,6 +117,7 @@ class RocksEngine:
         "_failure",
         "_families",
         "_handles",
+        "_is_copy",
         "_numbers",
         "_overflow",
         "_overlay",
@@ -141,6 +144,7 @@ class RocksEngine:
         """Internal: use `open`."""
         self._path = path
         self._settings = settings
+        self._is_copy = (path / COPY_FILE).exists()
         self._owner = owner
         self._reserve = reserve
         self._failure: ClusterError | None = None
@@ -194,8 +198,11 @@ class RocksEngine:
         """Open the database and recover its logs. With `for_reads`, open it read-only, which needs no disk space."""
         path, settings = self._path, self._settings
         access = AccessType.read_only() if for_reads else AccessType.read_write()
+        families = _family_options(settings)
+        for options in families.values():
+            options.set_disable_auto_compactions(self._is_copy)
         try:
-            self._database = Rdict(str(path), _database_options(settings), _family_options(settings), access)
+            self._database = Rdict(str(path), _database_options(settings), families, access)
         except Exception as error:
             raise _typed(error, f"open {path}") from error
         _check_synced(path, self._database)
@@ -462,6 +469,7 @@ class RocksEngine:
                 raise self._failure
             if not copy_live(self._path, target):
                 self._flush_and_copy(target)
+        replace_file(target / COPY_FILE, b"")
         replace_file(target / FORMAT_FILE, f"{FORMAT_VERSION}\n".encode())
 
     def _flush_and_copy(self, target: Path) -> None:
@@ -519,7 +527,7 @@ class RocksEngine:
 
     @property
     def _may_compact(self) -> bool:
-        return self._takes_writes and not (self._reclaimer is not None and self._reclaimer.is_alive())
+        return self._takes_writes and not self._is_copy and not (self._reclaimer is not None and self._reclaimer.is_alive())
 
     def _in_background(self, compact: Callable[[], None]) -> None:
         def run() -> None:

@@ -62,6 +62,21 @@ def test_a_checkpoint_starts_no_compaction_that_a_corrupt_table_would_fail(tmp_p
     assert all(each.samefile(tmp_path / "copy" / each.name) for each in tables)
 
 
+def test_a_checkpoint_with_a_corrupt_table_keeps_accepting_writes(tmp_path: Path) -> None:
+    with closing(RocksEngine.open(tmp_path / "store")) as engine:
+        put(engine, b"flushed")
+        engine.flush([Family.HISTORY])
+        corrupt(min((tmp_path / "store").glob("*.sst")), b"flushed")
+        engine.checkpoint(tmp_path / "copy")
+    with closing(RocksEngine.open(tmp_path / "copy")) as engine:
+        engine.scrub_later(Family.HISTORY, b"a", b"z")
+        engine.scrub(0.0)
+        for _ in range(40):  # more tables than RocksDB allows in level 0 while it compacts
+            put(engine, b"after")
+            engine.flush([Family.HISTORY])
+        assert engine.get(Family.HISTORY, b"key") == b"after"
+
+
 def test_a_checkpoint_is_readable_despite_a_corrupt_write_ahead_log(tmp_path: Path) -> None:
     with closing(RocksEngine.open(tmp_path / "store")) as engine:
         put(engine, b"before")
