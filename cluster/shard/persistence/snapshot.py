@@ -93,6 +93,7 @@ class StoredShard:
     leaving: the remaining data of documents that a split has moved, if any.
     old_history: maintains the starting checkpoints of truncated histories. None if all histories are complete.
     asked_in_vain: whether repeated requests to the peers for the missing history have failed.
+    history_arrivals: a counter that increases whenever missing history may have arrived.
     inherits_until_ms: a time on the node's clock. After a split, this replica assumes until then that the local replica of the
     parent shard is handing over the missing history.
     """
@@ -107,6 +108,7 @@ class StoredShard:
         "_records",
         "asked_in_vain",
         "damaged",
+        "history_arrivals",
         "inherits_until_ms",
         "lacking",
         "leaving",
@@ -133,6 +135,7 @@ class StoredShard:
         self.lacking = self._load_lacking()
         cache.awaits_history = self.lacking is not None
         self.asked_in_vain = False
+        self.history_arrivals = 0
         self.inherits_until_ms = 0.0
         self.damaged = self._load_damage()
         self.leaving = self._load_leaving()
@@ -248,6 +251,19 @@ class StoredShard:
         if self.leaving.step(self._cache.generation, self._cache.interval, batch, heir_of):
             self.leaving = None
             self._records.interval = None
+
+    def erase_own_history(self, shard: ShardId, end: int, batch: Batch) -> None:
+        """Delete the history before a base replaces the hashes up to `end`, but keep the rows that a child has yet to inherit.
+
+        If those cannot be kept, the handover is cancelled, because its completion would mark the child's history as complete.
+        """
+        if self.leaving is not None:
+            if end <= self._cache.interval[1]:
+                with suppress(StorageDamaged):
+                    self._history.delete_except(batch, lambda document: not self._cache.owns(*document))
+                    return
+            self._records.put_transfer_note(batch, keys.SHARD_LEAVING, None)
+        erase_history(shard, batch)
 
     def _load_leaving(self) -> SplitLeftovers | None:
         """Load the cleanup state of the last split. If it is unreadable, assume that data remains for an unknown child."""
@@ -486,6 +502,7 @@ class StoredShard:
 
     def _note_lacking(self, lacking: Lacking | None, batch: Batch) -> None:
         self.lacking = lacking
+        self.history_arrivals += 1
         self._cache.awaits_history = lacking is not None
         purged = self._cache.purged  # the rows may come from a peer that has not applied a purge
         self._cache.note_purged(msgspec.structs.replace(purged, unswept=tuple(sorted(purged.floors))), batch)
