@@ -14,6 +14,7 @@ from chaos.sim.disasters import (
     archive_episodes,
     base_episodes,
     copy_episodes,
+    election_episodes,
     expiry_episodes,
     file_episodes,
     history_episodes,
@@ -527,6 +528,7 @@ _episode(nodes=5)(plan_episodes.silent_newer_replica)
 _episode()(plan_episodes.unknown_node_returns)
 _episode(quiet=True)(plan_episodes.node_known_by_gossip)
 _episode()(plan_episodes.unknown_majority)
+_episode(nodes=4, quiet=True, extra_ms=10_000.0)(election_episodes.majority_behind_split)
 _episode(nodes=4, archive=COLD)(plan_episodes.damaged_pack)
 _episode(archive=FREQUENT_BASES)(plan_episodes.damaged_newest_bases)
 _episode(archive=COLD)(plan_episodes.damaged_pack_of_base)
