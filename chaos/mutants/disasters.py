@@ -162,6 +162,11 @@ def silent_node_ignored(patch: Patch) -> None:
     patch.set(metadata, "missed_recovery", lambda *_: None)  # or the node would stop
 
 
+@mutant("a shard is recovered although its other voters can elect a leader", _in("majority-behind-split"), checker="losses")
+def electors_ignored(patch: Patch) -> None:
+    patch.set(planner, "_check_no_election", lambda *_: None)
+
+
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
 def unsurveyed_node_joins(patch: Patch) -> None:
     patch.set(metadata, "missed_recovery", lambda *_: None)

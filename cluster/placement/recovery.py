@@ -19,6 +19,7 @@ The other survivors are rebuilt like any missing replica.
 
 Invariant: the old replicas never form a quorum alongside the recovered shard. All survivors fence the lost nodes, so none of
 them contributes to such a quorum. If the lost nodes return, the first survivor that they reach notifies them of their removal.
+A plan is rejected while the other survivors could form one among themselves.
 A node that no survivor knew of stops as well (`cluster.core.replicas.unsurveyed`).
 A voter that has lost its log needs no fence, because it never votes again once its node has accepted the plan.
 """
@@ -70,7 +71,7 @@ def plan_recovery(
     line: the timeline of an earlier plan in the same run, which this plan keeps.
     continued: the shards of such earlier plans.
 
-    Raises UnknownNode, UnknownShard, NodeAlive or LossIncomplete for mistakes that the operator can correct. Raises
+    Raises InvalidRequest, UnknownNode, UnknownShard, NodeAlive or LossIncomplete for the operator's mistakes. Raises
     QuorumStands if no shard needs recovery or a named one does not, NothingSurvives if a named shard or the system shard has no
     source, and StaleConfiguration while a recovered shard has yet to split or to elect a leader. If nothing is left to
     plan, raises any error of `_check_carried_out`.
@@ -93,6 +94,7 @@ def plan_recovery(
     ranged = plan_ranges(sources, ShardId(next_shard or sources.next_shard), only and only | continued, adopts=True)
     if system or ranged or unrecorded:
         _check_all_answer(survivors, lost, begun, ranged[0].shard if ranged else SYSTEM_SHARD)
+    _check_no_election([*system, *ranged], sources, lost)
     if not lost:
         _check_without_lost([*system, *ranged], sources, survivors)
     dead = tuple(sorted(each.shard for each in ranged if each.origin is Origin.NOTHING))
@@ -116,6 +118,8 @@ def plan_recovery(
     plan = RecoveryPlan(
         tuple(sorted(lost | earlier)), bool(begun & lost), removed, shards, dead, unrecorded, unreported, lowered=lowered
     )
+    if not (plan.done or system) and SYSTEM_SHARD in sources.holders and not sources.has_quorum(SYSTEM_SHARD):
+        raise InvalidRequest("shard 0 must record the recovery, but has no majority either: add --shard 0")
     if plan.done and (electing := [each.shard for survey in survivors for each in survey.replicas if each.electing]):
         raise StaleConfiguration(f"shard {min(electing)} has not elected a leader yet")
     if plan.done:
@@ -242,19 +246,27 @@ def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begu
         raise LossIncomplete(message, missing=names, shard=shard)
 
 
-def _check_without_lost(shards: Sequence[ShardRecovery], sources: Sources, survivors: Sequence[Survey]) -> None:
-    """Raise InvalidRequest or QuorumStands unless these shards can be recovered although no node is lost."""
-    if sources.ceilings is None:  # older releases reject the record of such a recovery
-        raise InvalidRequest("recovering a shard when no node is lost requires release 0.4: upgrade all nodes first")
+def _check_no_election(shards: Sequence[ShardRecovery], sources: Sources, lost: frozenset[NodeId]) -> None:
+    """Raise QuorumStands if survivors could elect a leader of a planned shard. Nothing fences them from each other.
+
+    A recovery ends the vote of its source. That vote counts only if no node is lost, because waiting then loses nothing.
+    """
     planned = {each.shard for each in shards}
-    may_load = {survey.node for survey in survivors if survey.barred}  # see `ArchivedReplicas.begin`
     for each in shards:
-        if electors := ", ".join(sources.electors(each.shard, planned)):
+        if electors := ", ".join(sources.electors(each.shard, planned, without=each.source if lost else None)):
             raise QuorumStands(
                 f"shard {each.shard} can still elect a leader with the votes of {electors}: resolve what `moot status` reports "
-                "about these nodes",
+                "about these nodes, or recover only the other shards with --shard",
                 shard=each.shard,
             )
+
+
+def _check_without_lost(shards: Sequence[ShardRecovery], sources: Sources, survivors: Sequence[Survey]) -> None:
+    """Raise InvalidRequest unless these shards can be recovered although no node is lost."""
+    if sources.ceilings is None:  # older releases reject the record of such a recovery
+        raise InvalidRequest("recovering a shard when no node is lost requires release 0.4: upgrade all nodes first")
+    may_load = {survey.node for survey in survivors if survey.barred}  # see `ArchivedReplicas.begin`
+    for each in shards:
         if each.origin is Origin.ARCHIVE:
             raise InvalidRequest(f"the archive can replace shard {each.shard} only if a node is lost: omit --archive")
         if each.origin is Origin.NOTHING or (each.origin is Origin.RESERVE and each.source not in may_load):

@@ -155,17 +155,24 @@ class Sources:
             raise LossIncomplete(f"shard {shard} has no majority because {why}: restart {silent[0]}", missing="", shard=shard)
         return True
 
-    def electors(self, shard: ShardId, planned: Collection[ShardId]) -> list[NodeId]:
+    def electors(self, shard: ShardId, planned: Collection[ShardId], *, without: NodeId | None) -> list[NodeId]:
         """Return voters that could elect a leader although `has_quorum` is false, or an empty list.
 
         A candidate counts votes by its own configuration, which may not be the newest. A node that has yet to apply the shard's
-        split will vote too, unless its parent is among the `planned` shards.
+        split will vote too, unless its parent is among the `planned` shards. It also invites the voters that have skipped the
+        split by receiving a snapshot.
+
+        without: a node that neither campaigns nor votes.
         """
         replicas = self.replicas(shard)
-        voting, newest = _attached(replicas), _newest_configured(replicas)
+        voting = {node: replica for node, replica in _attached(replicas).items() if node != without}
+        newest = _newest_configured(replicas)
         parents = self.copies_at[self.starts[shard]] if shard != SYSTEM_SHARD and shard in self.starts else ()
         pending = {each.node for each in parents if not each.replica.detached and each.replica.shard not in planned}
-        pending.difference_update(replicas)
+        absent = {node for node in self._there if node not in replicas and node != without}
+        pending &= absent
+        if pending.intersection(self._voters(shard)):
+            pending = absent
         ballots = [] if newest is None else [(newest, pending)]
         ballots += [
             (candidate, pending | {node for node, voter in voting.items() if voter.newness <= candidate.newness})

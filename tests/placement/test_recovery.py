@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration
+from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
@@ -226,6 +226,29 @@ def test_a_checkpoint_ahead_of_the_log_does_not_replace_agreed_entries() -> None
 def test_a_fenced_node_that_responds_is_no_survivor() -> None:
     with pytest.raises(InvalidRequest, match="use --lost b,lost1"):
         lost_child([replace(unsplit("a", 5), barred=frozenset({NodeId("b")})), unsplit("b", 9)])
+
+
+@pytest.mark.parametrize("third", ["behind", "skipped", "lost"])
+def test_a_child_is_not_recovered_while_its_other_voters_can_elect_after_the_split(third: str) -> None:
+    voters = ("a", "b", LOST[0] if third == "lost" else "c")
+    found = [survey("a", ONE_SPLIT, 1, 1, [PARENT, CHILD], voters), survey("b", ONE_SPLIT, 0, 1, [PARENT], voters)]
+    if third == "lost":
+        assert lost_child(found).source == "a"
+    else:
+        with pytest.raises(QuorumStands, match=r"shard 2 .* votes of b, c:"):
+            lost_child([*found, survey("c", ONE_SPLIT, int(third == "skipped"), 1, [PARENT], voters)])
+
+
+def test_a_shard_is_not_recovered_while_an_older_configuration_can_elect() -> None:
+    old = ("a", "b", LOST[0])
+    learner = unsplit("c", 6, voters=("a", *LOST[:2]), outgoing=old)
+    with pytest.raises(QuorumStands, match=r"shard 1 .* votes of a, b:"):
+        lost_child([unsplit("a", 5, voters=old), unsplit("b", 5, voters=old), learner])
+
+
+def test_a_plan_that_the_system_shard_cannot_record_is_rejected() -> None:
+    with pytest.raises(InvalidRequest, match="add --shard 0"):
+        plan_recovery([unsplit("a", 5)], frozenset(LOST), frozenset({PARENT}))
 
 
 def test_a_learner_that_is_ahead_of_the_only_voter_is_the_source() -> None:

@@ -73,6 +73,7 @@ RARER = (
     "other_survivors_erased",
     "entries_after_halt_ignored",
     "silent_node_ignored",
+    "electors_ignored",
     "silent_peer_not_asked",
     "unsurveyed_node_joins",
     "unarchived_child_overlooked",

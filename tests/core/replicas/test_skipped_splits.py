@@ -115,8 +115,8 @@ def test_a_recovery_names_the_shard_that_its_survivor_has_skipped(planned_there:
 def test_a_shard_that_has_skipped_a_split_can_be_recovered_alone() -> None:
     """It was refused even with --give-up, because of the new shard, which nobody had named."""
     world, _, lost = bereft_behind_a_split()
-    plan = planned(world, *lost, only=frozenset({PARENT}))
-    assert [(each.shard, each.origin) for each in plan.shards] == [(PARENT, Origin.SURVIVOR), (CHILD, Origin.NOTHING)]
+    plan = planned(world, *lost, only=frozenset({SYSTEM_SHARD, PARENT}))
+    assert [(each.shard, each.origin) for each in plan.shards[1:]] == [(PARENT, Origin.SURVIVOR), (CHILD, Origin.NOTHING)]
     assert plan.dead == (CHILD,)
 
 
