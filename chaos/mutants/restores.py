@@ -152,12 +152,12 @@ def dead_end_ignored(patch: Patch) -> None:
     patch.set(catalog.Catalog, "is_later_dead_end", lambda *arguments: False)
 
 
-@mutant("a restore trusts the order of timeline numbers", _in("lines-out-of-order"), checker="losses")
+@mutant("a restore trusts the order of timeline numbers", _in("line-numbered-by-counter"), checker="losses")
 def restore_trusts_numbers(patch: Patch) -> None:
     patch.set(omissions, "abandoned_until_ms", lambda *arguments: math.inf)
 
 
-@mutant("a recovery trusts the order of timeline numbers", _in("lines-out-of-order"), checker="losses")
+@mutant("a recovery trusts the order of timeline numbers", _in("line-numbered-by-counter"), checker="losses")
 def recovery_trusts_numbers(patch: Patch) -> None:
     patch.set(survivors, "abandoned_until_ms", lambda *arguments: math.inf)
 

@@ -615,6 +615,7 @@ _episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_in_r
 _episode(archive=TINY_LOGS, uses_archive=False, quiet=True, extra_ms=10_000.0)(line_episodes.time_in_damaged_reshipped_log)
 _episode(archive=PROMPT, uses_archive=False, quiet=True)(line_episodes.time_before_two_recoveries)
 _episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=25_000.0)(line_episodes.lines_out_of_order)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=25_000.0)(line_episodes.line_numbered_by_counter)
 _episode(archive=PROMPT, quiet=True)(line_episodes.first_logs_of_boot_deleted)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(line_episodes.base_beyond_log)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(line_episodes.abandoned_child_needed)

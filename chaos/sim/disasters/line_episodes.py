@@ -15,6 +15,7 @@ from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.archive.names import BASES, LOGS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.placement import recovery_sources
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import plan_restore
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
@@ -309,7 +310,21 @@ async def time_before_two_recoveries(stage: Stage) -> None:
 
 
 async def lines_out_of_order(stage: Stage) -> None:
-    """A recovery runs with a fast clock, and its source is destroyed. The next continues a reserve under a lower number."""
+    """A recovery runs with a fast clock, and its source is destroyed. The next has a correct clock and an older replica."""
+    world = stage.world
+    await _abandon_fast_line(stage)
+    stage.restart(N2)
+    await stage.try_recovery(N1, N3)
+    await stage.write()
+    await stage.housekeep()
+    plan = plan_restore(world.stores.archive_of(world.machines.cluster))
+    for shard in (SYSTEM_SHARD, FIRST):
+        if plan.pasts[shard].lineage.line != world.nodes[N2].core.replicas[shard].raft.configuration.lineage.line:
+            raise Violation("losses", f"a restore returns shard {shard} to an abandoned timeline")
+
+
+async def _abandon_fast_line(stage: Stage) -> None:
+    """Recover on n1 with a fast clock, and destroy n1 when only the archive has a copy of the new timeline."""
     world, shards = stage.world, (SYSTEM_SHARD, FIRST)
     await stage.complete_archive()
     for shard in shards:
@@ -329,11 +344,18 @@ async def lines_out_of_order(stage: Stage) -> None:
         await stage.ship()
         command.cancel()
     stage.destroy(N1)
-    await stage.try_recovery(N1, N3)
+
+
+async def line_numbered_by_counter(stage: Stage) -> None:
+    """Like `lines_out_of_order`, but the second recovery sends no timeline number, like the CLI of release 0.3."""
+    world, shards = stage.world, (SYSTEM_SHARD, FIRST)
+    await _abandon_fast_line(stage)
+    with patch.object(recovery_sources, "next_line", lambda known, wall_ms: 0):
+        await stage.try_recovery(N1, N3)
     await stage.write()
     await stage.housekeep()
     lines = {shard: world.nodes[N2].core.replicas[shard].raft.configuration.lineage.line for shard in shards}
-    plan = plan_restore(archive)
+    plan = plan_restore(world.stores.archive_of(world.machines.cluster))
     for shard, line in lines.items():
         if plan.pasts[shard].lineage.line != line and not any(row.shard == shard and row.commands for row in plan.left_out):
             raise Violation("losses", f"a restore silently omits all commands of shard {shard} since its last recovery")
