@@ -13,6 +13,7 @@ from chaos.mutants.reach import in_episode as _in
 from chaos.sim.batch import COMPOSED
 from cluster.archive import packs
 from cluster.archive.retention import Fork
+from cluster.core import node_metadata
 from cluster.core.archiving import archiver as archiving
 from cluster.core.archiving import bases, logs, ownership
 from cluster.core.archiving.archiver import Archiver
@@ -150,6 +151,11 @@ def reshipped_entries_cut_off(patch: Patch) -> None:
 @mutant("a second recovery hides entries that only the first shipped", _in("time-before-two-recoveries"), checker="losses")
 def dead_end_ignored(patch: Patch) -> None:
     patch.set(catalog.Catalog, "is_later_dead_end", lambda *arguments: False)
+
+
+@mutant("a survivor forgets a recovery's timeline number when it restarts", _in("lines-out-of-order"), checker="losses")
+def line_ceiling_forgotten(patch: Patch) -> None:
+    patch.set(node_metadata, "remember_line_ceiling", lambda batch, line: None)
 
 
 @mutant("a restore trusts the order of timeline numbers", _in("line-numbered-by-counter"), checker="losses")

@@ -144,6 +144,7 @@ class NodeCore:
         transfers: Transfers,
         barred: set[NodeId],
         agreed: list[Continuation],
+        line_ceiling: int,
         stores: dict[NodeId, bytes],
         config: CoreConfig,
         clock: Callable[[], float],
@@ -244,7 +245,9 @@ class NodeCore:
         self.failures = ReplicaFailures(context, self._forget_failed)
         self.divergences = DivergenceDetector(node, self.connected, replicas, divergence_reports)
         survivors = Survivors(context, self._held, self._lost_logs, reserves_aside, self.divergences.reports, refused_heals)
-        self.recovery = QuorumRecovery(context, self._held, self._lost_logs, reserves, reserves_aside, survivors, agreed)
+        self.recovery = QuorumRecovery(
+            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, agreed, line_ceiling
+        )
         self._lifecycle = ReplicaLifecycle(
             context, self._held, self._lost_logs, reserves, reserves_aside, survivors, self._outbox
         )

@@ -34,6 +34,7 @@ _BEGUN = b"\x00begun"
 _BLANK = b"\x00blank"
 _BARRED = b"\x00barred/"
 _AGREED = b"\x00agreed"
+_LINE_CEILING = b"\x00line-ceiling"
 _CLUSTER_AHEAD = b"\x00cluster-ahead"
 _DIVERGENCES = b"\x00divergences"
 
@@ -188,6 +189,15 @@ def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
         for each in continuations
     ]
     _put(batch, _AGREED, msgspec.msgpack.encode(rows))
+
+
+def line_ceiling(engine: Engine) -> int:
+    """Return the highest timeline number of any recovery plan that this node has accepted, or 0."""
+    return int.from_bytes(_get(engine, _LINE_CEILING) or b"", "big")
+
+
+def remember_line_ceiling(batch: Batch, line: int) -> None:
+    _put(batch, _LINE_CEILING, line.to_bytes(8, "big"))
 
 
 def cluster_ahead(engine: Engine) -> int:

@@ -313,13 +313,14 @@ class Recovery:
         )
 
     async def _bar(self, lost: Sequence[NodeId], plan: RecoveryPlan) -> None:
-        """Have every survivor check the plan against its disk and fence the lost nodes.
+        """Have every survivor check the plan against its disk, store its timeline number and fence the lost nodes.
 
         Nodes that join during the recovery must fence them too, or they would count as unsurveyed.
         """
         continuations = [continuation_fields(each) for each in plan.shards]
+        ask = partial(ask_one, method="BarNodes", timeout_s=STEP_TIMEOUT_S, lost=lost, has_plan=True)
         for name, address in self._survivors.items():
-            await ask_one(address, "BarNodes", timeout_s=STEP_TIMEOUT_S, lost=lost, continuations=continuations, has_plan=True)
+            await ask(address, continuations=continuations, line=plan.line)
             if name not in self._barring:
                 self._on_step(f"{name} has fenced the lost nodes")
                 self._barring.add(name)

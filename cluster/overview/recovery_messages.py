@@ -35,7 +35,7 @@ Fields = dict[str, Any]
 def survey_of(answer: Any) -> Survey:
     """Convert a response of AdminService.SurveyReplicas to a `Survey`."""
     told = answer.ceilings
-    ceilings = Ceilings(ReplicaId(told.replica_id), Term(told.term), told.version, told.next_shard_id)
+    ceilings = Ceilings(ReplicaId(told.replica_id), Term(told.term), told.version, told.next_shard_id, told.line)
     return Survey(
         NodeId(answer.node_id),
         _names(answer.heard),

@@ -122,7 +122,7 @@ class Sources:
             self.archived.setdefault(history.shard, []).append(history)
         self._isolations = {(each.shard, each.line, isolation) for each in archived for isolation in each.isolations}
         lines = [each.line for each in archived] + [each.replica.line for each in self.copies]
-        self._line = 0 if self.ceilings is None else line or next_line(max(lines, default=0), wall_ms)
+        self._line = 0 if self.ceilings is None else line or next_line(max([self.ceilings.line, *lines]), wall_ms)
 
     @property
     def held(self) -> Iterable[ShardId]:
@@ -529,4 +529,5 @@ def _highest(ceilings: Sequence[Ceilings | None]) -> Ceilings | None:
         max(each.term for each in known),
         max(each.version for each in known),
         max(each.next_shard for each in known),
+        max(each.line for each in known),
     )

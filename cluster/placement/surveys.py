@@ -280,12 +280,14 @@ class Ceilings:
     The values cover all shards, including shards that the node no longer hosts.
 
     next_shard: the lower bound for new shard IDs that the last recorded recovery of the system shard has set, or 0.
+    line: the highest timeline number of any recovery plan that the node has accepted, or 0. It never decreases.
     """
 
     replica: ReplicaId
     term: Term
     version: int
     next_shard: int = 0
+    line: int = 0
 
 
 @dataclass(frozen=True, slots=True)

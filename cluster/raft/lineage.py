@@ -8,7 +8,8 @@ A log that has never forked is in timeline 0.
     timeline 1780000000                └ 25 ─── 40          abandoned too: its only replica was lost
     timeline 1780000900       └ 12 ──────────────── 75      recovered from an older replica
 
-A recovery cannot know every earlier timeline, so it takes the new number from the clock (`next_line`). Releases up to 0.3
+Every survivor stores a timeline's number before the timeline begins, and later recoveries exceed the stored numbers. All of
+those nodes may be lost too, so a new number is also at least the current time (`next_line`). Releases up to 0.3
 numbered timelines consecutively and did not store the numbers, so a fork without a number takes the next one.
 
 Invariant: fork indexes and timeline numbers both increase along a lineage.

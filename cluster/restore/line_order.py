@@ -1,7 +1,8 @@
 """Checks the order of timeline numbers against the times of commands.
 
-A number comes from the operator's clock. If that clock was fast and the recovery's source is lost, the next recovery may not
-know the number, and gives the live timeline a lower one:
+A recovery exceeds the numbers that its survivors have stored (`Ceilings.line`). The live timeline can still get a lower number
+than an abandoned one if a release before 0.4 numbers it, or if the earlier recovery had a fast clock and every node that stored
+its number is lost:
 
     timeline 0            1 ─── 11 ─── 24
     timeline 1780003600                 └ 25 ─ 30               abandoned

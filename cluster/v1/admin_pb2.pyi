@@ -6259,6 +6259,7 @@ class Ceilings(_message.Message):
     TERM_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
     NEXT_SHARD_ID_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
     replica_id: _builtins.int
     """The highest replica ID."""
     term: _builtins.int
@@ -6267,6 +6268,8 @@ class Ceilings(_message.Message):
     """The highest version of the cluster metadata."""
     next_shard_id: _builtins.int
     """The lower bound for new shard IDs that the last recorded recovery of shard 0 has set, or 0."""
+    line: _builtins.int
+    """The highest timeline number that this node has accepted in BarNodes, or 0."""
     def __init__(
         self,
         *,
@@ -6274,10 +6277,11 @@ class Ceilings(_message.Message):
         term: _builtins.int = ...,
         version: _builtins.int = ...,
         next_shard_id: _builtins.int = ...,
+        line: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_shard_id", b"next_shard_id", "replica_id", b"replica_id", "term", b"term", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["line", b"line", "next_shard_id", b"next_shard_id", "replica_id", b"replica_id", "term", b"term", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -6636,10 +6640,15 @@ class BarNodesRequest(_message.Message):
     LOST_FIELD_NUMBER: _builtins.int
     CONTINUATIONS_FIELD_NUMBER: _builtins.int
     HAS_PLAN_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
     has_plan: _builtins.bool
     """Whether `continuations` contains the complete plan. CLIs and gateways before release 0.4 send neither this field nor
     `continuations`. Those releases cannot plan for a replica with an incomplete log, so a node that has such a replica rejects
     the call with INVALID_REQUEST if this field is false.
+    """
+    line: _builtins.int
+    """The number of the timeline that the plan starts, or 0. The node stores the highest such number and reports it in
+    `Ceilings.line`, so that a later recovery exceeds it even if no replica of the timeline survives.
     """
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -6658,10 +6667,11 @@ class BarNodesRequest(_message.Message):
         lost: _abc.Iterable[_builtins.str] | None = ...,
         continuations: _abc.Iterable[Global___Continuation] | None = ...,
         has_plan: _builtins.bool = ...,
+        line: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["continuations", b"continuations", "has_plan", b"has_plan", "lost", b"lost"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["continuations", b"continuations", "has_plan", b"has_plan", "line", b"line", "lost", b"lost"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -66,6 +66,7 @@ class QuorumRecovery:
     It reports the node's replicas, fences the lost nodes, and forces a surviving replica to become its shard's only voter.
 
     agreed: for each shard, the last recovery plan that this node has accepted since it last fenced a node.
+    line_ceiling: see `Ceilings.line`.
     """
 
     def __init__(
@@ -77,6 +78,7 @@ class QuorumRecovery:
         aside: ReservesAside,
         survivors: Survivors,
         agreed: Sequence[Continuation],
+        line_ceiling: int,
     ) -> None:
         self._node = context.node
         self._peers = context.peers
@@ -94,6 +96,7 @@ class QuorumRecovery:
         self._aside = aside
         self._survivors = survivors
         self._agreed = {each.shard: each for each in agreed}
+        self._line_ceiling = line_ceiling
         self._reported: frozenset[_Damage] = frozenset()
         """The damaged copies in the last survey."""
         self._planned: frozenset[_Damage] = frozenset()
@@ -165,7 +168,9 @@ class QuorumRecovery:
         ids += [highest_of(raft.configuration) for raft in rafts]
         terms = [each.term for each in records] + [raft.term for raft in rafts]
         metadata = self._metadata.current
-        return Ceilings(ReplicaId(max(ids)), max(terms, default=Term(0)), metadata.version, metadata.next_shard)
+        return Ceilings(
+            ReplicaId(max(ids)), max(terms, default=Term(0)), metadata.version, metadata.next_shard, self._line_ceiling
+        )
 
     def _starts(self) -> tuple[ShardStart, ...]:
         decided = self._metadata.current.shard_map
@@ -176,8 +181,8 @@ class QuorumRecovery:
         starts |= {shard.shard: shard.start for shard in known} | reported
         return tuple([ShardStart(shard, start, shard in reported) for shard, start in sorted(starts.items())])
 
-    def bar(self, nodes: frozenset[NodeId], continuations: Sequence[Continuation] = ()) -> None:
-        """Permanently fence these nodes, so that shards can continue as planned.
+    def bar(self, nodes: frozenset[NodeId], continuations: Sequence[Continuation] = (), line: int = 0) -> None:
+        """Permanently fence these nodes, so that shards can continue as planned in timeline `line`.
 
         Changes nothing if it raises: NodeAlive if one of the nodes is still reachable, or StaleConfiguration if this node has
         newer data than the plan keeps.
@@ -194,6 +199,9 @@ class QuorumRecovery:
         if agreed != self._agreed:
             self._agreed = agreed
             node_metadata.remember_agreed(self._turn.batch, list(agreed.values()))
+        if line > self._line_ceiling:
+            self._line_ceiling = line
+            node_metadata.remember_line_ceiling(self._turn.batch, line)
         for node in sorted(nodes - self._barred):
             self._barred.add(node)
             node_metadata.remember_barred(self._turn.batch, node)

@@ -17,7 +17,7 @@ from cluster.node.admin.context import AdminContext, Row, make_durable, wait_unt
 from cluster.node.membership.join_server import register_message
 from cluster.placement.recovery_plan import Cession, RecoveryPlan, ShardRecovery
 from cluster.placement.surveys import Continuation, Extent, HistoryGap, ShardStart, Survey, SurvivingReplica
-from cluster.raft.lineage import Lineage
+from cluster.raft.lineage import LINE_MAX, Lineage
 from cluster.raft.messages import Run
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.hashing import HASH_SPACE
@@ -50,6 +50,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
             "term": ceilings.term,
             "version": ceilings.version,
             "next_shard_id": ceilings.next_shard,
+            "line": ceilings.line,
         },
         "peers": sorted(survey.peers | (listed - {survey.node})),
         "agreed": [_continuation_row(each) for each in survey.agreed],
@@ -114,16 +115,18 @@ async def bar_nodes(context: AdminContext, request: Row) -> Row:
     """AdminService.BarNodes: fence these nodes permanently. The change is durable before the call returns.
 
     Raises NodeAlive, StaleConfiguration if the plan would erase more on this node than it declares, or InvalidRequest if a
-    required plan is missing.
+    required plan is missing or its timeline number is too high.
     """
     core = context.core
     lost = _lost_nodes(request)
+    if (line := request.get("line", 0)) >= LINE_MAX:  # no later recovery could exceed it
+        raise InvalidRequest(f"the timeline number must be below {LINE_MAX}, but is {line}")
     if alive := _believed_alive(context, lost - core.barred):
         raise NodeAlive(f"{min(alive)} is not lost: {core.node} is still in contact with it", node=min(alive))
     await wait_until(lambda: core.recovery.is_settled)
     if not request.get("has_plan"):
         _check_plain(core.recovery.survey(lost))
-    core.recovery.bar(lost, [_continuation_of(row) for row in request.get("continuations", ())])
+    core.recovery.bar(lost, [_continuation_of(row) for row in request.get("continuations", ())], line)
     await make_durable(context)  # needed even on a retry, because the earlier call may not have synced yet
     return {}
 

@@ -14,6 +14,7 @@ import pytest
 from chaos.sim.bare_admin import run_command
 from cluster.core.config import CoreConfig
 from cluster.errors import (
+    InvalidRequest,
     LossIncomplete,
     NodeAlive,
     NothingSurvives,
@@ -28,6 +29,7 @@ from cluster.node.admin import recovery as admin_recovery
 from cluster.overview.recovery_messages import fields_of
 from cluster.placement.recovery_plan import Origin
 from cluster.placement.rules import PlacementRules
+from cluster.raft.lineage import LINE_MAX
 from cluster.session.operations import Kind
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.health import HealthEvent
@@ -222,6 +224,17 @@ def test_all_shards_of_one_run_continue_in_the_line_of_its_plan() -> None:
     world = bereft()
     line = recover(world, "n2", "n3").shards[0].line
     assert {each.raft.configuration.lineage.line for each in world.nodes[NodeId("n1")].core.replicas.values()} == {line}
+
+
+def test_a_resumed_recovery_exceeds_the_highest_timeline_that_a_survivor_has_accepted() -> None:
+    world = bereft()
+    core = world.nodes[NodeId("n1")].core
+    core.recovery.bar(names("n2"), line=70)
+    core.recovery.bar(names("n2", "n3"), line=50)
+    with pytest.raises(InvalidRequest, match="timeline number"):
+        run_command(admin_recovery.bar_nodes(SimpleNamespace(core=core), {"lost": ["n2"], "line": LINE_MAX}), world.run)
+    recover(world, "n2", "n3")
+    assert {each.raft.configuration.lineage.line for each in core.replicas.values()} == {71}
 
 
 def test_a_survivor_that_restarts_in_the_middle_goes_on_alone() -> None:
