@@ -35,6 +35,7 @@ class Shipped:
         consensus = SimpleNamespace(committed={SHARD: committed}, commands=self.commands)
         world = SimpleNamespace(consensus=consensus, marks=self.marks, running=list, nodes={self.node.name: self.node})
         world.scenario = SimpleNamespace(archive=True)
+        world.erased = SimpleNamespace(secrets={})
         self.checker = Archive(world)  # type: ignore[arg-type]
         self.checker.applied(self.node)  # type: ignore[arg-type]
 

@@ -207,6 +207,7 @@ class DrivenRocks(RocksEngine):
     """RocksDB under the driver of a simulated node. Only `close` syncs it, because it never loses power."""
 
     batches_written = 0
+    checkpoint = Mock()  # the driver keeps safety copies in memory
 
     def sync_through(self, batches: int) -> None:
         pass
