@@ -26,9 +26,10 @@ from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import RecoveryPlan
 from cluster.raft.configuration import voters_of
 from cluster.raft.messages import AppendEntries
+from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.messages.halts import AbortQuery
-from cluster.shard.messages.ready import HistoryChunk, InviteItem, RaftItem
+from cluster.shard.messages.ready import HistoryChunk, InviteItem, RaftItem, RemovedItem
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.hashing import key_hash
 from cluster.shardmap.map import ShardMap
@@ -146,6 +147,10 @@ class Stage:
     def ignore_history(self, name: NodeId) -> None:
         """Make a node drop the command history that peers send to it until it restarts."""
         self._ignore(name, HistoryChunk)
+
+    def ignore_removals(self, name: NodeId) -> None:
+        """Make a node drop the notices that its replicas were removed until it restarts."""
+        self._ignore(name, RemovedItem)
 
     def ignore_metadata(self, name: NodeId) -> None:
         """Make a node ignore newer cluster metadata until it restarts."""
@@ -285,6 +290,16 @@ class Stage:
     def silence(self, shard: ShardId, name: NodeId) -> None:
         """Make a replica stop voting until its node restarts."""
         self.world.nodes[name].ask(lambda core, now_ms: silence(core, shard, now_ms))
+
+    def lose_log(self, shard: ShardId, name: NodeId) -> None:
+        """Make a node take down a replica as if its log were lost. The entries stay readable."""
+
+        def lose(core: NodeCore, now_ms: float) -> None:
+            replica = core.replicas[shard]
+            replica.health = replica.health.after(HealthEvent.LOG_LOST, "asked for by the simulation")
+            core.replica_changed(replica, now_ms)
+
+        self.world.nodes[name].ask(lose)
 
     def break_code(self, shard: ShardId, name: NodeId) -> None:
         """Halt a replica until its node restarts, as if it could not load the code of its documents."""
