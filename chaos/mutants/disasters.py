@@ -166,6 +166,12 @@ def silent_node_ignored(patch: Patch) -> None:
 @mutant("a shard is recovered although its other voters can elect a leader", _in("majority-behind-split"), checker="losses")
 def electors_ignored(patch: Patch) -> None:
     patch.set(planner, "_check_no_election", lambda *_: None)
+    patch.set(quorum_recovery.QuorumRecovery, "could_outlive_plan", lambda *_: False)  # or the late voters would count as lost
+
+
+@mutant("an empty replica votes in a timeline that a recovery has ended", _in("empty-voter-elects"), checker="losses")
+def empty_replica_votes(patch: Patch) -> None:
+    patch.set(quorum_recovery.QuorumRecovery, "withholds_vote", lambda *_: False)
 
 
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")

@@ -33,6 +33,7 @@ from cluster.core.replicas.aborts import Aborts
 from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.quorum_recovery import QuorumRecovery
 from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.routers import ROUTER_ITEMS, check_routed
 from cluster.core.snapshot.transfers import NUMBER_MAX, Transfers
@@ -162,6 +163,7 @@ class Inbox:
         control: ControlCalls,
         lifecycle: ReplicaLifecycle,
         lost_logs: LostLogs,
+        recovery: QuorumRecovery,
         second_copies: SecondCopies,
         halts: Halts,
         aborts: Aborts,
@@ -239,6 +241,7 @@ class Inbox:
         self._streams = streams
         self._control = control
         self._lifecycle = lifecycle
+        self._recovery = recovery
         self._transfers = transfers
         self._divergences = divergences
         self._bundles = bundles
@@ -288,6 +291,8 @@ class Inbox:
             self._lifecycle.on_stray(node, item)
             return
         if not replica.members.names(item.sender, node):
+            if self._recovery.withholds_vote(replica, item.message):
+                return
             removal = removal_of(replica, item.sender, node)
             if removal is not None:
                 context.turn.send_now(node, removal)

@@ -246,7 +246,7 @@ class NodeCore:
         survivors = Survivors(context, self._held, self._lost_logs, reserves_aside, self.divergences.reports, refused_heals)
         self.recovery = QuorumRecovery(context, self._held, self._lost_logs, reserves, reserves_aside, survivors, agreed)
         self._lifecycle = ReplicaLifecycle(
-            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, self._outbox
+            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, self.recovery, self._outbox
         )
         self.archived_replicas = ArchivedReplicas(context, self._held, self._lifecycle, self.recovery, survivors)
         self._splits = SplitExecutor(
@@ -287,6 +287,7 @@ class NodeCore:
             control=self.control,
             lifecycle=self._lifecycle,
             lost_logs=self._lost_logs,
+            recovery=self.recovery,
             second_copies=second_copies,
             halts=self.halts,
             aborts=self.aborts,

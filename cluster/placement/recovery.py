@@ -19,7 +19,8 @@ The other survivors are rebuilt like any missing replica.
 
 Invariant: the old replicas never form a quorum alongside the recovered shard. All survivors fence the lost nodes, so none of
 them contributes to such a quorum. If the lost nodes return, the first survivor that they reach notifies them of their removal.
-A plan is rejected while the other survivors could form one among themselves.
+A plan is rejected while the other survivors could form one among themselves. Voters that the survey did not show
+cannot complete one later (`cluster.core.replicas.quorum_recovery`).
 A node that no survivor knew of stops as well (`cluster.core.replicas.unsurveyed`).
 A voter that has lost its log needs no fence, because it never votes again once its node has accepted the plan.
 """
@@ -74,7 +75,7 @@ def plan_recovery(
     Raises InvalidRequest, UnknownNode, UnknownShard, NodeAlive or LossIncomplete for the operator's mistakes. Raises
     QuorumStands if no shard needs recovery or a named one does not, NothingSurvives if a named shard or the system shard has no
     source, and StaleConfiguration while a recovered shard has yet to split or to elect a leader. If nothing is left to
-    plan, raises any error of `_check_carried_out`.
+    plan, raises any error of `_check_carried_out`. Raises ApplyHalted if the system shard has a quorum but cannot serve.
     """
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
@@ -120,6 +121,8 @@ def plan_recovery(
     )
     if not (plan.done or system) and SYSTEM_SHARD in sources.holders and not sources.has_quorum(SYSTEM_SHARD):
         raise InvalidRequest("shard 0 must record the recovery, but has no majority either: add --shard 0")
+    if not plan.done and sources.has_quorum(SYSTEM_SHARD):
+        _check_system_can_lead(sources)
     if plan.done and (electing := [each.shard for survey in survivors for each in survey.replicas if each.electing]):
         raise StaleConfiguration(f"shard {min(electing)} has not elected a leader yet")
     if plan.done:
@@ -206,6 +209,19 @@ def _plan_system(
     return (found,), None
 
 
+def _check_system_can_lead(sources: Sources) -> None:
+    """Raise ApplyHalted if no voter of the system shard, which has a quorum, could record the recovery."""
+    replicas = sources.replicas(SYSTEM_SHARD)
+    newest = max([each for each in replicas.values() if each.voters], key=lambda each: each.newness)
+    faults = {node: each.unwell for node, each in replicas.items() if node in newest.voters + newest.outgoing}
+    if all(faults.values()):
+        node = min(faults)
+        raise ApplyHalted(
+            f"shard 0 must record the recovery, but none of its voters can lead ({node}: {faults[node]}). Apply the remedy "
+            "that `moot status` prints, and then repeat this command"
+        )
+
+
 def _check_split(sources: Sources, continued: frozenset[ShardId]) -> None:
     """Raise StaleConfiguration if a planned shard has no replica yet, and a recovered one is still about to split."""
     if not all(map(sources.replicas, continued)):
@@ -247,7 +263,7 @@ def _check_all_answer(survivors: Sequence[Survey], lost: frozenset[NodeId], begu
 
 
 def _check_no_election(shards: Sequence[ShardRecovery], sources: Sources, lost: frozenset[NodeId]) -> None:
-    """Raise QuorumStands if survivors could elect a leader of a planned shard. Nothing fences them from each other.
+    """Raise QuorumStands if survivors could elect a leader of a planned shard. Surveyed voters are not fenced.
 
     A recovery ends the vote of its source. That vote counts only if no node is lost, because waiting then loses nothing.
     """

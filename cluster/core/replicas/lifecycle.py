@@ -31,6 +31,7 @@ from cluster.core.outbox import Outbox
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.held import HeldReplicas
 from cluster.core.replicas.lost_logs import WHOLE_STORE, LostLogs
+from cluster.core.replicas.quorum_recovery import QuorumRecovery
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.survivors import Survivors
 from cluster.core.replicas.unsurveyed import follows_unknown_recovery
@@ -79,6 +80,7 @@ class ReplicaLifecycle:
         reserves: Reserves,
         aside: ReservesAside,
         survivors: Survivors,
+        recovery: QuorumRecovery,
         outbox: Outbox,
     ) -> None:
         self._node = context.node
@@ -96,6 +98,7 @@ class ReplicaLifecycle:
         self._reserves = reserves
         self._aside = aside
         self._survivors = survivors
+        self._recovery = recovery
         self._outbox = outbox
         self.absent: dict[ShardId, dict[ReplicaId, NodeId]] = {}
         """The new replicas of shards led here that their nodes have reported as absent. Each is invited once its configuration
@@ -247,7 +250,11 @@ class ReplicaLifecycle:
         self._replicas[shard] = replica
         self._check_named(shard)
         node, stray = self._strays.pop(shard, (self._node, None))
-        if stray is not None and stray.receiver == replica.replica:
+        if (
+            stray is not None
+            and stray.receiver == replica.replica
+            and not self._recovery.withholds_vote(replica, stray.message)
+        ):
             replica.receive(stray.sender, node, stray.message)
             self._schedule.ready[shard] = None
         self._replica_changed(replica, now_ms)
@@ -271,19 +278,20 @@ class ReplicaLifecycle:
         """Return the record of a replica that a split creates.
 
         A recovered parent can apply a split after the child has already run here. The new replica then lacks the votes and
-        entries of its id, so that id counts as lost, and the replica gets one that is not in its configuration.
+        entries of its id, so that id counts as lost, and the replica gets one that is not in its configuration. The same
+        applies to a voter that could help to elect a leader beside the child's recovery.
         """
         record = Held(child.shard, child.replica, child.replica, child.configuration, child.term)
         known = self._held.records.get(child.shard.shard)
+        first = child.configuration
+        if child.replica in first.voters and self._recovery.could_outlive_plan(child.shard.shard, first):
+            record = _as_lost(child, known, "a split has created it after its recovery began")
         if known is None:
             return record
         assert not known.replica, "a shard begins once"
         never_ran = known.lost == child.replica and known.why == WHOLE_STORE  # a blank node has only heard of it
         if is_recovered and child.replica <= known.highest and not never_ran:
-            # If the child was recovered too, its new timeline will assign the ids after `known.highest`.
-            used = 0 if skips_terms(child.term, known.term) else known.highest
-            unused = ReplicaId(max(used, highest_of(child.configuration)) + 1)
-            record = msgspec.structs.replace(record, replica=unused, lost=child.replica, why="a split has created it again")
+            record = _as_lost(child, known, "a split has created it again")
         return msgspec.structs.replace(record, highest=max(record.replica, known.highest), term=max(child.term, known.term))
 
     @property
@@ -384,6 +392,14 @@ class ReplicaLifecycle:
             for place in known.replicas if known is not None else ():
                 if place.node in connected:
                     self._turn.send_now(place.node, InquiryItem(shard, replica.replica))
+
+
+def _as_lost(child: Child, known: Held | None, why: str) -> Held:
+    """Return the record of a child replica whose id counts as lost. `known` is this node's earlier record of the shard."""
+    # If the child was recovered too, its new timeline will assign the ids after `known.highest`.
+    used = 0 if known is None or skips_terms(child.term, known.term) else known.highest
+    unused = ReplicaId(max(used, highest_of(child.configuration)) + 1)
+    return Held(child.shard, unused, unused, child.configuration, child.term, lost=child.replica, why=why)
 
 
 def may_invite(replica: ShardReplica) -> bool:

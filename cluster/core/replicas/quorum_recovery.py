@@ -17,6 +17,9 @@ A replica whose log is lost, or a reserve, can also be the source. It is first r
 A reserve that is set aside is moved back before that.
 
 Invariant: no earlier replica has the new id, and this node accepts no message addressed to an older id.
+
+Invariant: once this node has accepted a plan, it adds no voter to the timelines that the plan ends. An empty replica does not
+vote, a leader that could fill one is deposed, and a voter that a split creates counts as lost.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ from cluster.placement.recovery_sources import IDS_SKIPPED, has_quorum
 from cluster.placement.surveys import Ceilings, Continuation, Extent, ShardStart, Survey, SurvivingReplica
 from cluster.raft.configuration import encode, highest_of, single_survivor
 from cluster.raft.effects import Persist
-from cluster.raft.messages import Configuration, HardState, Run
+from cluster.raft.messages import Configuration, HardState, Message, RequestVote, Run
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage, Unsalvageable
@@ -198,6 +201,16 @@ class QuorumRecovery:
             self._barred.add(node)
             node_metadata.remember_barred(self._turn.batch, node)
         self._remove_abandoned(continuations)
+        self._depose_leaders(continuations)
+
+    def _depose_leaders(self, continuations: Sequence[Continuation]) -> None:
+        """Restart the local leaders of the planned shards. They could regain a quorum by sending snapshots to empty voters."""
+        for each in continuations:
+            replica = self._replicas.get(each.shard)
+            if replica is not None and replica.leads and self.could_outlive_plan(each.shard, replica.raft.configuration):
+                replica.checkpoint(self._turn)
+                self._held.stop(each.shard)
+                self._held.open_again(each.shard)
 
     def _remove_abandoned(self, continuations: Sequence[Continuation]) -> None:
         """Remove the empty replicas of shards whose split the plan undoes. They would keep the range from their parents."""
@@ -308,6 +321,21 @@ class QuorumRecovery:
     def is_ending(self, shard: ShardId, line: int) -> bool:
         """Whether this node has accepted a plan that ends this timeline of a shard."""
         return shard in self._agreed and self._agreed[shard].extent.line >= line
+
+    def could_outlive_plan(self, shard: ShardId, configuration: Configuration) -> bool:
+        """Whether a configuration is in a timeline that an accepted plan ends, and has a quorum without the fenced nodes."""
+        if not self.is_ending(shard, configuration.lineage.line):
+            return False
+        nodes = dict(configuration.places)
+        voters, outgoing = ([nodes[each] for each in half] for half in (configuration.voters, configuration.outgoing))
+        return has_quorum(frozenset(nodes.values()).difference(self._barred), voters, outgoing)
+
+    def withholds_vote(self, replica: ShardReplica, message: Message) -> bool:
+        """Whether a message requests the vote of an empty replica, which the accepted plan for its shard has not counted.
+
+        The new timeline never needs such a vote, because its replicas become voters only after they have caught up.
+        """
+        return isinstance(message, RequestVote) and not replica.raft.last_index and replica.id in self._agreed
 
     def is_needed(self, shard: ShardId) -> bool:
         """Whether only a recovery can replace the lost replica of this shard."""

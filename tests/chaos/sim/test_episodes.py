@@ -75,6 +75,7 @@ RARER = (
     "entries_after_halt_ignored",
     "silent_node_ignored",
     "electors_ignored",
+    "empty_replica_votes",
     "silent_peer_not_asked",
     "unsurveyed_node_joins",
     "unarchived_child_overlooked",
