@@ -249,7 +249,7 @@ class NodeCore:
             context, self._held, self._lost_logs, reserves, reserves_aside, survivors, agreed, line_ceiling
         )
         self._lifecycle = ReplicaLifecycle(
-            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, self._outbox
+            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, self.recovery, self._outbox
         )
         self.archived_replicas = ArchivedReplicas(context, self._held, self._lifecycle, self.recovery, survivors)
         self._splits = SplitExecutor(
@@ -290,6 +290,7 @@ class NodeCore:
             control=self.control,
             lifecycle=self._lifecycle,
             lost_logs=self._lost_logs,
+            recovery=self.recovery,
             second_copies=second_copies,
             halts=self.halts,
             aborts=self.aborts,
