@@ -228,6 +228,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         transfers=_transfers(around.core, metadata, liveness, now_ms),
         barred=barred,
         agreed=node_metadata.agreed(around.engine),
+        ended_lines=node_metadata.ended_lines(around.engine),
         line_ceiling=node_metadata.line_ceiling(around.engine),
         stores=node_metadata.peer_stores(around.engine),
         config=around.core,

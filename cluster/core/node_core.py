@@ -144,6 +144,7 @@ class NodeCore:
         transfers: Transfers,
         barred: set[NodeId],
         agreed: list[Continuation],
+        ended_lines: dict[ShardId, int],
         line_ceiling: int,
         stores: dict[NodeId, bytes],
         config: CoreConfig,
@@ -246,7 +247,7 @@ class NodeCore:
         self.divergences = DivergenceDetector(node, self.connected, replicas, divergence_reports)
         survivors = Survivors(context, self._held, self._lost_logs, reserves_aside, self.divergences.reports, refused_heals)
         self.recovery = QuorumRecovery(
-            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, agreed, line_ceiling
+            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, agreed, ended_lines, line_ceiling
         )
         self._lifecycle = ReplicaLifecycle(
             context, self._held, self._lost_logs, reserves, reserves_aside, survivors, self.recovery, self._outbox

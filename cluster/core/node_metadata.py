@@ -34,6 +34,7 @@ _BEGUN = b"\x00begun"
 _BLANK = b"\x00blank"
 _BARRED = b"\x00barred/"
 _AGREED = b"\x00agreed"
+_ENDED_LINES = b"\x00ended-lines"
 _LINE_CEILING = b"\x00line-ceiling"
 _CLUSTER_AHEAD = b"\x00cluster-ahead"
 _DIVERGENCES = b"\x00divergences"
@@ -189,6 +190,19 @@ def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
         for each in continuations
     ]
     _put(batch, _AGREED, msgspec.msgpack.encode(rows))
+
+
+def ended_lines(engine: Engine) -> dict[ShardId, int]:
+    """Return the timeline that the last accepted recovery plan of each shard ends. Raises StorageDamaged."""
+    stored = _get(engine, _ENDED_LINES)
+    try:
+        return {} if stored is None else msgspec.msgpack.decode(stored, type=dict[ShardId, int])
+    except msgspec.DecodeError as error:
+        raise StorageDamaged(f"the timelines that recoveries have ended cannot be read: {error}") from error
+
+
+def remember_ended_lines(batch: Batch, lines: dict[ShardId, int]) -> None:
+    _put(batch, _ENDED_LINES, msgspec.msgpack.encode(lines))
 
 
 def line_ceiling(engine: Engine) -> int:

@@ -59,6 +59,21 @@ async def empty_voter_interrupted(stage: Stage) -> None:
     await stage.housekeep()
 
 
+async def empty_voter_after_fence(stage: Stage) -> None:
+    """Like `empty_voter_elects`, but a recovery of the parent fences another node before the partition."""
+    await _lose_log_beside_absent_voter(stage)
+    stage.ignore_removals(N2)
+    for name in (N2, N4):
+        stage.ignore_invitations(name, SECOND)
+    await stage.try_recovery(only=[SECOND])
+    stage.destroy(N4)
+    stage.lose_log(FIRST, N2)
+    await stage.try_recovery(N4)
+    stage.partition(N1)
+    stage.restart(N2, N3)
+    await _write_behind_partition(stage)
+
+
 async def leader_of_empty_voters(stage: Stage) -> None:
     """A child is recovered from a follower. Behind a partition, its leader then fills two voters that never had a replica."""
     await stage.elect(FIRST, N1)

@@ -69,6 +69,8 @@ class QuorumRecovery:
     It reports the node's replicas, fences the lost nodes, and forces a surviving replica to become its shard's only voter.
 
     agreed: for each shard, the last recovery plan that this node has accepted since it last fenced a node.
+    ended_lines: for each shard, the timeline that its last accepted plan ends. Unlike `agreed`, it outlasts the fencing of
+    further nodes, because replicas of that timeline may still be running.
     line_ceiling: see `Ceilings.line`.
     """
 
@@ -81,6 +83,7 @@ class QuorumRecovery:
         aside: ReservesAside,
         survivors: Survivors,
         agreed: Sequence[Continuation],
+        ended_lines: dict[ShardId, int],
         line_ceiling: int,
     ) -> None:
         self._node = context.node
@@ -99,6 +102,7 @@ class QuorumRecovery:
         self._aside = aside
         self._survivors = survivors
         self._agreed = {each.shard: each for each in agreed}
+        self._ended_lines = ended_lines
         self._line_ceiling = line_ceiling
         self._reported: frozenset[_Damage] = frozenset()
         """The damaged copies in the last survey."""
@@ -202,6 +206,10 @@ class QuorumRecovery:
         if agreed != self._agreed:
             self._agreed = agreed
             node_metadata.remember_agreed(self._turn.batch, list(agreed.values()))
+        ended = self._ended_lines | {each.shard: each.extent.line for each in continuations}
+        if ended != self._ended_lines:
+            self._ended_lines = ended
+            node_metadata.remember_ended_lines(self._turn.batch, ended)
         if line > self._line_ceiling:
             self._line_ceiling = line
             node_metadata.remember_line_ceiling(self._turn.batch, line)
@@ -328,7 +336,7 @@ class QuorumRecovery:
 
     def is_ending(self, shard: ShardId, line: int) -> bool:
         """Whether this node has accepted a plan that ends this timeline of a shard."""
-        return shard in self._agreed and self._agreed[shard].extent.line >= line
+        return shard in self._ended_lines and self._ended_lines[shard] >= line
 
     def could_outlive_plan(self, shard: ShardId, configuration: Configuration) -> bool:
         """Whether a configuration is in a timeline that an accepted plan ends, and has a quorum without the fenced nodes."""
@@ -343,7 +351,7 @@ class QuorumRecovery:
 
         The new timeline never needs such a vote, because its replicas become voters only after they have caught up.
         """
-        return isinstance(message, RequestVote) and not replica.raft.last_index and replica.id in self._agreed
+        return isinstance(message, RequestVote) and not replica.raft.last_index and replica.id in self._ended_lines
 
     def is_needed(self, shard: ShardId) -> bool:
         """Whether only a recovery can replace the lost replica of this shard."""
