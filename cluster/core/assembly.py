@@ -22,7 +22,7 @@ from cluster.core.snapshot.transfers import TransferConfig, Transfers
 from cluster.documents.runtime import Loader
 from cluster.errors import LogLost, OperatorError, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, is_router
-from cluster.placement.recovery_sources import IDS_SKIPPED
+from cluster.placement.recovery_sources import recovered_replica
 from cluster.raft.config import RaftConfig
 from cluster.raft.configuration import highest_of
 from cluster.router import Router
@@ -145,8 +145,8 @@ def open_core(around: CoreDependencies) -> NodeCore:
     def is_recovering() -> bool:
         # A recovery of the system shard need not fence a node, but it always starts a new block of replica IDs.
         own = None if system.core is None else system.core.replicas.get(SYSTEM_SHARD)
-        block = 0 if own is None else highest_of(own.raft.configuration) // IDS_SKIPPED
-        is_unrecorded = block > recorded_system_replica(metadata.current.recoveries) // IDS_SKIPPED
+        recovered = 0 if own is None else recovered_replica(highest_of(own.raft.configuration))
+        is_unrecorded = recovered > recorded_system_replica(metadata.current.recoveries)
         return is_unrecorded or metadata.current.awaits_recovery(barred)
 
     system_program = SystemProgram(around.loader, bundles, is_recovering)

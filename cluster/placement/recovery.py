@@ -45,7 +45,7 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_omissions import name_omissions
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
-from cluster.placement.recovery_sources import IDS_SKIPPED, Sources
+from cluster.placement.recovery_sources import Sources, is_recorded, recovered_replica
 from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, Continuation, Continuations, ShardStart, Survey
 
 SHARD_IDS_SKIPPED = 100_000
@@ -193,9 +193,10 @@ def _plan_system(
     replicas = sources.replicas(SYSTEM_SHARD)
     if sources.has_quorum(SYSTEM_SHARD):
         source, newest = max(replicas.items(), key=lambda each: each[1].newness)
-        ends, replica = LogIndex(newest.recovered - 1), ReplicaId(newest.highest // IDS_SKIPPED * IDS_SKIPPED)
-        if not newest.recovered or any(survey.has_recorded(newest.recovered, replica) for survey in survivors):
+        fork = newest.recovered
+        if not fork or any(is_recorded(fork, newest.highest, each.recorded, each.recorded_replica) for each in survivors):
             return (), None
+        ends, replica = LogIndex(fork - 1), recovered_replica(newest.highest)
         return (), ShardRecovery(SYSTEM_SHARD, source, replica, newest.term, newest.last_term, ends, ends, (), ())
     if (only and SYSTEM_SHARD not in only) or not (replicas or SYSTEM_SHARD in sources.holders):
         return (), None

@@ -36,6 +36,19 @@ def has_quorum(there: frozenset[NodeId], voters: Sequence[NodeId | None], outgoi
     return all(2 * len(there.intersection(half)) > len(half) for half in (voters, outgoing) if half)
 
 
+def recovered_replica(highest: ReplicaId) -> ReplicaId:
+    """Return the replica ID that a shard's last recovery assigned, or 0, given the highest ID that the shard has used."""
+    return ReplicaId(highest // IDS_SKIPPED * IDS_SKIPPED)
+
+
+def is_recorded(fork: LogIndex, highest: ReplicaId, recorded_fork: int, recorded_replica: int) -> bool:
+    """Return whether a record describes the last recovery of a shard that has this fork and highest replica ID.
+
+    An earlier recovery may have forked at the same index, but has assigned a lower ID. `recorded_replica` is 0 if unknown.
+    """
+    return recorded_fork == fork and not 0 < recorded_replica < recovered_replica(highest)
+
+
 def skips_terms(earlier: Term, later: Term) -> bool:
     """Return whether a recovery lies between two terms of a shard. Nothing else skips that many terms."""
     return later - earlier > TERMS_SKIPPED // 2

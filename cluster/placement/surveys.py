@@ -326,13 +326,6 @@ class Survey:
     other_copies: tuple[SurvivingReplica, ...] = ()
     recorded_replica: int = 0
 
-    def has_recorded(self, fork: LogIndex, replica: ReplicaId) -> bool:
-        """Return whether the node has the record of a recovery of the system shard.
-
-        An earlier recovery may have forked at the same index, but has assigned a lower replica ID.
-        """
-        return self.recorded == fork and not 0 < self.recorded_replica < replica
-
 
 @dataclass(frozen=True, slots=True)
 class ArchivedHistory:

@@ -28,7 +28,7 @@ from cluster.core.archiving.uploads import EARLIER_CLUSTER, RETRY_MS, Uploads
 from cluster.core.context import CoreContext
 from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
-from cluster.placement.recovery_sources import IDS_SKIPPED
+from cluster.placement.recovery_sources import is_recorded
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.recoveries import recorded_system_fork, recorded_system_replica
 
@@ -154,9 +154,7 @@ class Ownership:
             return False
         # The shard map does not show this, because the recovered leader reports its configuration even before the record.
         now, recoveries = system.raft.configuration, self._context.metadata.current.recoveries
-        # Two recoveries may fork at the same index, but each starts a new block of replica IDs.
-        is_earlier = 0 < recorded_system_replica(recoveries) < now.highest // IDS_SKIPPED * IDS_SKIPPED
-        return now.lineage.fork == recorded_system_fork(recoveries) and not is_earlier
+        return is_recorded(now.lineage.fork, now.highest, recorded_system_fork(recoveries), recorded_system_replica(recoveries))
 
     def _is_of_earlier_cluster(self, survey: Survey) -> bool:
         """Whether the archive records a different data directory for a node than the registry, and has no writer of this
