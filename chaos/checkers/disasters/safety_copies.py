@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from chaos.checkers.violation import Violation
@@ -28,6 +30,7 @@ class SafetyCopyChecker:
     def __init__(self, world: DisasterWorld) -> None:
         self._world = world
         self._expected: dict[NodeId, dict[bytes, bytes]] = {}
+        self._checked = CHANGES
         self.exempt: set[NodeId] = set()
 
     def began(self, plan: RecoveryPlan) -> None:
@@ -35,9 +38,18 @@ class SafetyCopyChecker:
         shards = [each.shard for each in plan.shards]
         self._expected = {node.name: _intact_entries(node.disk, shards) for node in self._world.machines.existing}
 
+    @contextmanager
+    def restoring_code(self) -> Iterator[None]:
+        """Allow the calls of `moot space restore-code`, which is not a recovery and saves no copy."""
+        self._checked = CHANGES - {"InstallCode"}
+        try:
+            yield
+        finally:
+            self._checked = CHANGES
+
     def called(self, node: NodeId, method: str) -> None:
         """Check an admin call before the node executes it."""
-        if method not in CHANGES or node in self.exempt:
+        if method not in self._checked or node in self.exempt:
             return
         expected = self._expected.pop(node, {})
         stores = self._world.machines.safety_copies[node].stores.values()

@@ -167,6 +167,8 @@ class DisasterOperator:
 
     async def _abandon_cluster(self) -> bool:
         """Stop all nodes. The next poll restores the archive."""
+        if not self._world.archives.complete_cluster:
+            raise Violation("repairs", "the only recommended repair is a restore, but no archive has been complete")
         self._types("moot stop")
         self._machines.destroy(self._machines.existing)
         return True
@@ -329,7 +331,8 @@ class DisasterOperator:
 
     async def _restore_code(self) -> bool:
         self._types("moot space restore-code")
-        return bool(await restore_bundles(self._machines.places, self._bundles))
+        with self._world.safety_copies.restoring_code():
+            return bool(await restore_bundles(self._machines.places, self._bundles))
 
     async def _release(self) -> bool:
         await ask_one(self._source.choice(self._machines.places), "ReleaseAlarms", per_second=1_000)
