@@ -5,8 +5,10 @@ In most of them, N1 misses a split, a recovery leaves the child with a single re
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.split_episodes import base_of
@@ -15,7 +17,7 @@ from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.core import node_metadata
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId, Term
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
-from cluster.placement.recovery_plan import Origin, RecoveryPlan
+from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.shard.health import HealthEvent
 from cluster.shard.persistence.split_data import GENERATION
 from cluster.shardmap.hashing import HASH_SPACE, key_hash
@@ -300,8 +302,13 @@ async def source_damaged_beside_reserve(stage: Stage) -> None:
     await stage.try_recovery(*lost, only=[SYSTEM_SHARD])  # otherwise a second round would check the plan again
     work = Recovery(stage.world.machines.places, frozenset(lost))
     plan = await work.plan()
-    _find_fault(stage, diverged=False)
-    with suppress(RecoveryInterrupted):
+    recover = work._recover
+
+    async def damage_and_recover(shards: Sequence[ShardRecovery]) -> None:
+        _find_fault(stage, diverged=False)  # after the last survey, so that only N1 can reject the plan
+        await recover(shards)
+
+    with patch.object(work, "_recover", damage_and_recover), suppress(RecoveryInterrupted):
         await work.carry_out(plan, "an episode", lambda _: None)
     await _expect_forfeit(stage, FIRST, lost, "its newer copy")
     await stage.try_recovery(*lost)
