@@ -53,6 +53,7 @@ from cluster.restore.omissions import audited, early_ends
 from cluster.restore.orphans import recorded_forks
 from cluster.restore.restore_source import LogSegment, RestoreSource, SourceMissing, entries_after, older_pasts, past_of
 from cluster.restore.salvage import salvage
+from cluster.restore.sources import ArchivedRanges
 from cluster.restore.stale import StaleCopies
 from cluster.restore.stubs import Stub
 from cluster.restore.unreadable import Unreadable, hidden_from_restore
@@ -259,7 +260,7 @@ def _regular_ending(
 ) -> tuple[Ending, Layout]:
     """Return where the shards that are believed to exist end, and their layout with `latest`. Raises ArchiveDamaged."""
     sources = newest_sources(catalog, system, before_gaps=before_gaps)
-    stale = StaleCopies(archive, catalog, system)
+    stale = StaleCopies(archive, catalog, ArchivedRanges(catalog, system.ranges))
     if before_gaps or not catalog.problems:  # otherwise repairing an object may close the gap
         end_before_lone_bases(catalog, system)
     if before_gaps:

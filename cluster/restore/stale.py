@@ -10,12 +10,12 @@ Invariant: a replacement continues the history from which the copy forked, so it
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
 
 from cluster.placement.surveys import ArchivedHistory
 from cluster.restore.catalog import Archive, Catalog
-from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import has_taken_over
 from cluster.restore.ownership import ProvenRanges
 from cluster.restore.restore_source import RestoreSource, entries_after
@@ -27,10 +27,10 @@ Source = tuple[ArchivedHistory, RestoreSource]
 class StaleCopies:
     """The replacements for stale copies. Create this before any fallback has lowered the cuts."""
 
-    def __init__(self, archive: Archive, catalog: Catalog, system: SystemDocument) -> None:
+    def __init__(self, archive: Archive, catalog: Catalog, ranges: ArchivedRanges) -> None:
         self._archive = archive
         self._cuts = dict(catalog.cuts)
-        self._ranges = ArchivedRanges(catalog, system.ranges)
+        self._ranges = ranges
         self._proven = ProvenRanges(catalog)
 
     @cached_property
@@ -45,6 +45,14 @@ class StaleCopies:
             if other.start <= history.start and end <= other.end and self._is_behind(past, replace(other, start=start), longer):
                 return self.replacement(other, longer, start, end) or (other, longer)
         return None
+
+    def narrowed(self, history: ArchivedHistory, past: RestoreSource, starts: Iterable[int]) -> ArchivedHistory:
+        """End a history's range at the lowest of `starts` from which the rest has a replacement. Raises ArchiveDamaged."""
+        if past.point >= past.lineage.fork:
+            return history
+        inside = sorted([start for start in starts if history.start < start < history.end])
+        ends = (start for start in inside if self.replacement(history, past, start, history.end))
+        return replace(history, end=next(ends, history.end))
 
     def _is_behind(self, past: RestoreSource, hashes: ArchivedHistory, other: RestoreSource) -> bool:
         """Whether a source forked from another before its end, and nothing shows that it has owned these hashes since."""

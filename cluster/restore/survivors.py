@@ -26,6 +26,7 @@ from cluster.restore.overlaps import Overlaps, has_taken_over, successors_of
 from cluster.restore.provenance import Provenance
 from cluster.restore.restore_source import Base, LogSegment, RestoreSource
 from cluster.restore.sources import NEVER, ArchivedRanges
+from cluster.restore.stale import StaleCopies
 from cluster.restore.unreadable import Unreadable, hiding_objects
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
@@ -57,6 +58,7 @@ class ArchiveSource:
         self.highest_line = catalog.highest_line
         self.provenance = Provenance(archive, catalog)
         self._known = frozenset(starts)
+        self._starts = frozenset(starts.values())
         self._surviving = [
             ArchivedHistory(
                 each.shard, starts[each.shard], each.end, each.line, NEVER, each.last_term, each.last_index, 0, complete=False
@@ -95,7 +97,11 @@ class ArchiveSource:
             for history, past in ranges.histories(shard, newest.get(shard), earlier=True)
         }
         overlaps = Overlaps(each for each in (*self.histories, *pasts, *self._surviving) if each.shard in self._known)
-        self._pasts = {overlaps.without_stale_range(archive, history, past): past for history, past in pasts.items()}
+        stale = StaleCopies(archive, catalog, ranges)
+        self._pasts = {
+            stale.narrowed(overlaps.without_stale_range(archive, history, past), past, self._starts): past
+            for history, past in pasts.items()
+        }
         self._successors = successors_of(archive, self._pasts)
         self.histories += [each for each in self._pasts if not self._is_replaced(each)]
 

@@ -786,6 +786,7 @@ _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True, extra_m
     overlap_episodes.abandoned_child_as_last_resort
 )
 _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_after_erasure)
+_episode(nodes=4, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_beside_late_log)
 _episode(nodes=5, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.state_before_erasure)
 _episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=25_000.0)(overlap_episodes.unrecorded_shard_id)
 _episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(rerun_episodes.child_behind_halt)

@@ -93,6 +93,35 @@ async def stale_range_beside_gap(stage: Stage) -> None:
     stage.resume_uploads(*world.names)
 
 
+async def stale_range_beside_late_log(stage: Stage) -> None:
+    """A parent is recovered from the archive. A delayed log object then arrives, with a command of the child's range."""
+    world = stage.world
+    await stage.move(PARENT, N1, N4)
+    await elect_and_archive(stage, system=N1)
+    objects, earlier = world.stores.bucket.objects, set(stage.archived_logs(N2))
+    await stage.write([LAST_KEY])
+    await stage.ship()
+    line, index = world.journals.commands[LAST_KEY][-1].logged
+    stage.stall_uploads(N2, N3, N4)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.housekeep()
+    stage.destroy(N2, N3, N4)
+    late = {path: objects.pop(path) for path in stage.archived_logs(N2) if path not in earlier}
+    stage.stall_uploads(N1, prefix=BASES)
+    await stage.try_recovery(N2, N3, N4, only=[SYSTEM_SHARD, PARENT])
+    archive = world.stores.archive_of(world.machines.cluster)
+    await until(lambda: read_catalog(archive).pasts()[0][PARENT].lineage.line > line)
+    objects.update(late)
+    plan = plan_restore(archive, latest=True, before_gaps=True)
+    past = next(plan.pasts[each.shard] for each in plan.others if each.start <= LAST_HASH < each.end)
+    if past.lineage.line != line or past.last < index:
+        raise Violation("losses", f"--latest prefers a stale range to the log with the last command of {LAST_KEY}")
+    stage.expect_no_loss([LAST_KEY])
+    await stage.try_recovery(N2, N3, N4)
+    stage.resume_uploads(N1)
+    await base_of(stage, child)  # until then, a restore may need --before-gaps
+
+
 async def _load_parent_beside_child(stage: Stage, *, is_archived: bool = True, unlogged: Sequence[str] = ()) -> ShardId:
     """Recover the parent from its archive before the split, while the child keeps its quorum. Then stall the child's leader.
 
