@@ -8,9 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import from_seed
 from chaos.mutants.reach import in_episode as _in
-from chaos.sim.batch import COMPOSED
 from cluster.archive import packs
 from cluster.archive.retention import Fork
 from cluster.core import node_metadata
@@ -289,7 +287,7 @@ def listed_log_counts_as_expired(patch: Patch) -> None:
     patch.set(catalog.Catalog, "check_vanished", lambda *arguments: None)
 
 
-@mutant("a restore skips the log of a node whose clock is days behind", _in("survivor-days-behind"), checker="losses")
+@mutant("a restore skips the log of a node whose clock is days behind", _in("survivor-clock-corrected"), checker="losses")
 def slow_writer_skipped(patch: Patch) -> None:
     patch.set(catalog, "_may_be_misdated", lambda *arguments: False)
 
@@ -552,8 +550,8 @@ def heal_without_a_base(patch: Patch) -> None:
 
 @mutant(
     "a stale copy of a range is preferred to the longer log from which it forked",
-    from_seed(COMPOSED, 7873059),
-    checker="archives",
+    _in("stale-range-beside-late-log"),
+    checker="losses",
 )
 def stale_copy_not_replaced(patch: Patch) -> None:
     patch.set(StaleCopies, "replacement", lambda *arguments: None)

@@ -134,6 +134,7 @@ RARER = (
     "oldest_logs_not_audited",
     "abandoned_line_retained",
     "stale_range_restored",
+    "stale_copy_not_replaced",
     "abandoned_child_restored",
     "last_resort_omitted",
     "isolation_in_any_line",
