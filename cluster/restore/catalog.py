@@ -461,13 +461,13 @@ def _note_missing(names: list[str], catalog: Catalog) -> None:
     """
     based_ms = max([base.end.now_ms for line in catalog.lines.values() for base in line.bases], default=0)
     recent = day_of(based_ms - DAY_MS)
-    known = [(found, name) for name in names if (found := parse_log_name(name)) and found.day >= recent]
-    numbered = sorted([(found.node, found.boot, found.number, name) for found, name in known])
-    for (*writer, before, _), (*other, number, name) in pairwise(numbered):
-        if writer == other and number > before + 1:
-            catalog.problems[name] = f"{name} follows sequence number {before}: the log objects in between are missing"
-        elif writer != other and writer[0] == other[0] and number > 1:
-            catalog.problems[name] = f"{name} follows a restart of its node: the log objects in between are missing"
+    known = [(found, name) for name in names if (found := parse_log_name(name))]
+    listed = {(found.node, found.boot, found.number) for found, _ in known}  # a slow clock puts recent objects in older days
+    numbered = sorted([(found.node, found.boot, found.number, name) for found, name in known if found.day >= recent])
+    for (node_before, boot_before, before, _), (node, boot, number, name) in pairwise(numbered):
+        first, what = (before + 1, f"sequence number {before}") if boot == boot_before else (1, "a restart of its node")
+        if node == node_before and any((node, boot, each) not in listed for each in range(first, number)):
+            catalog.problems[name] = f"{name} follows {what}: the log objects in between are missing"
     catalog.after_gaps = catalog.problems.keys() & names
 
 

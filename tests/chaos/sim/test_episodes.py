@@ -14,10 +14,12 @@ import pytest
 from chaos.mutants import disasters, restores
 from chaos.mutants.meant import MEANT
 from chaos.sim.batch import DISASTERS, SCRIPTED
+from chaos.sim.disasters import plan_episodes
 from chaos.sim.disasters.plan import BACKLOG_COMMANDS, Scripted
 from chaos.sim.disasters.traffic import Traffic
 from chaos.sim.report import failure_lines, verdict
 from chaos.sim.run import run
+from cluster.restore.catalog import read_catalog
 from tests.seeds import first_seed, share, thinned
 
 RARER = (
@@ -210,6 +212,16 @@ def test_the_intended_checker_finds_a_planted_bug(name):
     with mutant.planted():
         outcome = run(mutant.reach.suite.draw(first_seed()))
     assert outcome.checker == mutant.checker, verdict(outcome)
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_misdated_log_objects_are_not_reported_as_missing(monkeypatch):
+    """In this seed, the survivor has shipped a log object before its clock fell behind."""
+    problems = []
+    monkeypatch.setattr(plan_episodes, "_check_restores", lambda archive, _: problems.append(read_catalog(archive).problems))
+    run(SCRIPTED["survivor-clock-corrected"].draw(3))
+    assert problems == [{}, {}]
 
 
 def test_every_checker_has_a_planted_bug():
