@@ -54,6 +54,8 @@ FOUND = {
     7901166: "a recovery continued from a corrupt system document, and `moot status` then recommended more recoveries",
     7901256: "a recovery kept waiting for the split of a corrupt parent, without naming the cause",
     7901408: "the recommended recovery of one shard could not be recorded, because shard 0 had lost its log too",
+    7920055: "`--latest` dropped the children of a recovered parent, although the parent's base did not cover their ranges",
+    7920116: "a recovery from a stale copy of a range claimed to keep the entries up to the end of the source's log",
 }
 """The regression seeds, each with the bug that it found."""
 
