@@ -179,6 +179,7 @@ def starts_of(
     pasts: the restore sources of the usable shards.
     rivals: also include a child whose base supersedes the shard at the same hash, although its split is not archived. Both
     remain, because the child may cover only part of the other's range, and forms no consistent cut with the other's parent.
+    Also include a child that may have outlived its parent's recovery.
 
     A split is ignored if its parent is unknown, because a recovery may have lost the parent too. The child then needs a base.
     A split that a recovery lost may be repeated at the same hash. The later child then replaces the other, if it is usable.
@@ -203,9 +204,17 @@ def starts_of(
         owner = owners.get(base.end.start)
         if owner is None or (rivals and base.end.start > 0 and supersedes(pasts[child], pasts.get(owner))):
             parent = owners[max(start for start in owners if start < base.end.start)]
-            if not _may_be_abandoned(catalog, metadata, pasts[child], parent):
+            may_live = rivals and _may_have_survived(metadata, pasts[child], pasts.get(parent))
+            if may_live or not _may_be_abandoned(catalog, metadata, pasts[child], parent):
                 starts[child], owners[base.end.start] = base.end.start, child
     return starts
+
+
+def _may_have_survived(metadata: ClusterMetadata, child: RestoreSource, parent: RestoreSource | None) -> bool:
+    """Whether a child's base has hashes that its parent's base lacks, and no recorded recovery has dropped the child."""
+    if child.base is None or parent is None or parent.base is None:
+        return False
+    return parent.base.end.end < child.base.end.end and all(each.at_ms < child.time_ms for each in metadata.recoveries)
 
 
 def _may_be_abandoned(catalog: Catalog, metadata: ClusterMetadata, child: RestoreSource, parent: ShardId) -> bool:
