@@ -314,7 +314,8 @@ def _origin(each: ShardRecovery) -> str:
     if each.origin is Origin.RESERVE:
         return f"a reserve of shard {each.reserve_of}"
     local = {Origin.SURVIVOR: ["its replica"], Origin.PARENT: ["a replica from before its split"]}.get(each.origin, [])
-    archived = [] if each.archived is None else [f"the archive, to {moment(each.archived.time_ms, seconds=True)} UTC"]
+    end = each.stale_end or each.archived
+    archived = [] if end is None else [f"the archive, to {moment(end.time_ms, seconds=True)} UTC"]
     return " and ".join(local + archived) or "nothing"
 
 

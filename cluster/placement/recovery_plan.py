@@ -56,6 +56,15 @@ class Cession:
 
 
 @dataclass(frozen=True, slots=True)
+class StaleEnd:
+    """The timeline, index and Unix time in milliseconds of the last entry that a stale copy of a range reflects."""
+
+    line: int
+    index: LogIndex
+    time_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class ShardRecovery:
     """The plan for recovering one shard from quorum loss: its source, its hash range, and the copies that it replaces.
 
@@ -83,6 +92,7 @@ class ShardRecovery:
     has_replica: whether any survivor has documents in this range.
     halted_at, saved, history_gap: see `SurvivingReplica`.
     history_deleted: the index up to which the survivors' command history is lost by loading a base or a reserve, or 0.
+    stale_end: set if `archived` continues after a recovery that may have loaded it without this range.
     """
 
     shard: ShardId
@@ -114,6 +124,7 @@ class ShardRecovery:
     history_gap: HistoryGap = NO_GAP
     history_deleted: LogIndex = NOWHERE
     abandoned: tuple[ShardId, ...] = ()
+    stale_end: StaleEnd | None = None
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
@@ -121,6 +132,8 @@ class ShardRecovery:
 
         After a split, a parent's entries differ from those of its child even though they have the same indexes.
         """
+        if self.stale_end is not None:
+            return self.stale_end.line, self.stale_end.index
         line, index = self._log_end
         if self.origin not in (Origin.PARENT, Origin.RESERVE):
             return line, index

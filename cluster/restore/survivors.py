@@ -14,17 +14,18 @@ from cluster.archive.erased import ErasedName, parse_erased_name
 from cluster.archive.names import ERASED
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId, Term
-from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
+from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery, StaleEnd
 from cluster.placement.surveys import UNKNOWN_TERM, ArchivedHistory, SurvivingReplica
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, Catalog, read_catalog, sound
+from cluster.restore.consistency import restored_ms_at
 from cluster.restore.dependencies import Lacks, Load
 from cluster.restore.erased import erased_key_hashes, lost_erasures
 from cluster.restore.fallback import fall_back
 from cluster.restore.line_order import abandoned_until_ms
 from cluster.restore.overlaps import Overlaps, has_taken_over, successors_of
 from cluster.restore.provenance import Provenance
-from cluster.restore.restore_source import Base, LogSegment, RestoreSource
+from cluster.restore.restore_source import Base, LogSegment, RestoreSource, entries_after
 from cluster.restore.sources import NEVER, ArchivedRanges
 from cluster.restore.unreadable import Unreadable, hiding_objects
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
@@ -131,7 +132,7 @@ class ArchiveSource:
 
         The parent of such a shard is unknown, so the warning is added to every planned shard that is not in a later timeline.
         A shard that the plan revives after a recovery abandoned it gets a warning too, as does a range that may be stale.
-        Each of these warnings requires `--give-up`.
+        Each of these warnings requires `--give-up`. The plan also records where each stale copy ends.
         """
         placed = self._known.union(each.shard for each in self.histories)
         shards = [self._name_newer_lines(self._name_unknown_children(each)) for each in plan.shards]
@@ -150,7 +151,21 @@ class ArchiveSource:
             if (later := successors.get(order.shard)) is not None and order.kept[0] < later.line:
                 caution = f"an earlier recovery gave this range to shard {later.shard}: {_LOST_SINCE}"
                 shards[place] = order.abandoning(later.shard, caution)
-        return replace(plan, shards=tuple(shards))
+        return replace(plan, shards=tuple(map(self._with_stale_end, shards)))
+
+    def _with_stale_end(self, order: ShardRecovery) -> ShardRecovery:
+        """Record where an ancestor's copy of a range ends, if nothing shows that it has owned the range since a recovery."""
+        source = order.archived
+        if order.origin is not Origin.ARCHIVE or source is None or source.start == order.start:
+            return order
+        past = self._pasts[source]
+        for fork in [each for each in past.lineage.forks if past.point < each <= past.last]:
+            before = replace(source, start=order.start, line=past.lineage.until(fork - 1).line)
+            splits = self._ranges.splits_in(entries_after(past.entries, fork))
+            if not any(each.at > order.start for each in splits) and not has_taken_over(self.archive, past, before):
+                last = LogIndex(fork - 1)
+                return replace(order, stale_end=StaleEnd(before.line, last, restored_ms_at(self.archive, past, last)))
+        return order
 
     def _name_unknown_children(self, order: ShardRecovery) -> ShardRecovery:
         """Warn of the shards that no survivor knows, and of whose ranges the source may have only a stale copy."""
@@ -186,7 +201,7 @@ class ArchiveSource:
 
     def lost_erasures(self, plan: RecoveryPlan) -> list[ErasedName]:
         """Return the archived erasures that a plan does not keep, whose data therefore reappears. Raises Unavailable."""
-        orders = {each.shard: each for each in plan.shards if each.shard != SYSTEM_SHARD}
+        orders = {each.shard: self._with_stale_end(each) for each in plan.shards if each.shard != SYSTEM_SHARD}
         oldest = min(map(self._proven_line, orders.values()), default=math.inf)
         hashes = erased_key_hashes(self._catalog.lines)
         from_ancestors = [each for each in orders.values() if each.origin is not Origin.NOTHING and each.log_start < each.start]
@@ -198,6 +213,8 @@ class ArchiveSource:
             order = orders.get(note.shard)
             if order is None:  # the shard has a quorum, or this or an earlier recovery lost its split
                 return note.shard in self._known or note.line < oldest
+            if order.stale_end is not None:
+                return (note.line, note.entry) <= order.kept
             return order.origin is Origin.NOTHING or (note.line, order.start, note.entry) <= order.recency
 
         try:
