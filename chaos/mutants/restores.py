@@ -99,7 +99,7 @@ def stale_range_restored(patch: Patch) -> None:
     patch.set(Overlaps, "nearest_source", lambda overlaps, order: order.archived)
 
 
-@mutant("a recovery prefers a stale range because of its later timeline", _in("stale-range-recovered"), checker="archives")
+@mutant("a recovery prefers a stale range because of its later timeline", _in("stale-range-recovered"), checker="losses")
 def stale_range_recovered(patch: Patch) -> None:
     patch.set(Overlaps, "without_stale_range", lambda overlaps, archive, history, past: history)
 
