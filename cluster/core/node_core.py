@@ -720,6 +720,8 @@ class NodeCore:
             self.halts.advance(replica, now_ms)
             if not replica.may_campaign:
                 replica.hand_over(now_ms, self._turn, self.clocks.worse(replica))
+            if replica.health.damaged:
+                self._lost_logs.give_up_if_blocking(replica, now_ms)
         self.document_streams.look_at(replica, now_ms)
         if replica.needs_step:
             self._schedule.ready[replica.id] = None

@@ -33,7 +33,9 @@ from cluster.core.replicas.reserves import NO_REPLICA, Reserves
 from cluster.errors import ChangePending, InvalidRequest, LearnerBehind, NotLeader, Transferring
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.move import Action, next_replacement
+from cluster.raft.configuration import voters_of
 from cluster.raft.messages import Configuration
+from cluster.raft.quorum import VoteResult, vote_result
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.ready import LogShortItem, LossItem, LostItem
 from cluster.shard.removal import why_log_is_lost
@@ -103,6 +105,23 @@ class LostLogs:
         if why:
             replica.health = replica.health.after(HealthEvent.LOG_LOST, why)
         self._replica_changed(replica, now_ms)
+
+    def give_up_if_blocking(self, leader: ShardReplica, now_ms: float) -> None:
+        """Treat a corrupt leader's log as lost if all its reachable voters need a snapshot, which it cannot send.
+
+        It would win every election, and its vote would rule out a recovery. Any voter that returns can take its place in the
+        majority.
+        """
+        raft, now = leader.raft, leader.raft.configuration
+        voters = set(voters_of(now)) - {leader.replica}
+        reachable = [
+            each
+            for each, node in now.places
+            if each in voters and self._liveness.responds(node) and not self.has_lost(node, leader.id, each, now_ms)
+        ]
+        is_majority = vote_result(now, dict.fromkeys([leader.replica, *reachable], True)) is VoteResult.WON
+        if reachable and is_majority and all(map(raft.only_snapshot_helps, reachable)):
+            self.found[leader.id] = f"it is corrupt, and no reachable voter can catch up from its log: {leader.health.damaged}"
 
     def take_down(self) -> None:
         """Stop the replicas in `found`. Called at the end of each turn, so that their pending messages are dropped unsent."""

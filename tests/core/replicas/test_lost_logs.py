@@ -168,6 +168,29 @@ def test_rot_in_the_middle_of_a_log_is_found_when_it_is_read_and_ends_that_repli
     check_whole(world)
 
 
+@pytest.mark.parametrize("third", ["down", "without a log"])
+def test_a_corrupt_voter_stops_voting_if_the_other_needs_a_snapshot(third: str) -> None:
+    world = started(compaction=CompactionConfig(every_entries=4, kept_entries=2, lagging_entries=2))
+    behind, _ = stopped_follower(world)
+    corrupt, intact = (node for node in world.nodes.values() if node.up)
+    for key in "abcdef" * 8:
+        assert world.client(intact.name).insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
+    replica = corrupt.core.replicas[SHARD]
+    world.run_until(lambda: replica.raft.snapshot.index > behind.core.replicas[SHARD].raft.last_index)
+    intact.crash(lose_unsynced=False)
+    replica.found_unreadable("a corrupt document", corrupt.core._turn)
+    if third == "without a log":
+        rot_vote(intact)
+        intact.boot()
+    behind.boot()
+    world.run_until(lambda: SHARD in corrupt.core.lost)
+    assert "a corrupt document" in corrupt.core.lost[SHARD].why
+    if third == "down":
+        intact.boot()
+        world.run_until(replaced(world, corrupt, replica.replica))
+        check_whole(world)
+
+
 def test_a_lost_replica_stays_lost_through_restarts_of_everybody_until_it_is_replaced() -> None:
     world = started()
     victim, old = stopped_follower(world)
