@@ -35,6 +35,7 @@ from cluster.overview.status import overview_data
 from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import Plan, plan_restore
+from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.world import DisasterWorld
@@ -83,7 +84,7 @@ class DisasterOperator:
             r"moot shards recover --shard (\d+)": self._recover_shard,
             r"moot shards isolate (\d+) (\d+) (\d+)": self.isolate,
             r"^restart (\w+)": self._restart,
-            r"^no other voter can rebuild it": self._abandon_cluster,
+            r"^no other voter can rebuild it": self._abandon_corrupt_cluster,
             r"moot space restore-code": self._restore_code,
             r"moot backup release": self._release,
             r"moot node invite": self.add_node,
@@ -164,6 +165,11 @@ class DisasterOperator:
             return await self.recover_anyway("", only)
         finally:
             self._refused_bucket = refused
+
+    async def _abandon_corrupt_cluster(self) -> bool:
+        """Like `_abandon_cluster`, but only if the run has corrupted a document. Otherwise a restore would hide a bug."""
+        is_injected = any(family is Family.RECORDS for node in self._machines.existing for family, _ in node.disk.rotten)
+        return is_injected and await self._abandon_cluster()
 
     async def _abandon_cluster(self) -> bool:
         """Stop all nodes. The next poll restores the archive."""

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from chaos.sim.batch import COMPOSED
 from chaos.sim.disasters.draw import STOPS, draw_without_stops
+from chaos.sim.disasters.operator import DisasterOperator
 from chaos.sim.disasters.plan import Action
+from chaos.sim.disk import Disk
 from chaos.sim.report import failure_lines
 from chaos.sim.run import run
 from cluster.archive.retention import Needed
 from cluster.restore import catalog, restore, unreadable
+from cluster.storage.engine import Family
 from tests.seeds import first_seed, fuzz_seed
 
 FRESH_SEEDS = 20
@@ -26,6 +31,15 @@ def test_many_seeds_stop_a_replica_before_a_split_and_a_loss():
         return any(action in STOPS for action in actions) and Action.SPLIT in actions and Action.DESTROY in actions
 
     assert sum(map(has_sequence, range(100))) >= 20
+
+
+@pytest.mark.parametrize(("family", "restores"), [(Family.RECORDS, True), (Family.LOG, False)])
+async def test_the_operator_abandons_a_corrupt_cluster_only_if_the_run_has_corrupted_a_document(family, restores):
+    world, disk = Mock(), Disk(Mock())
+    disk.rotten[family, b"key"] = b"value"
+    world.machines.existing = [Mock(disk=disk)]
+    await DisasterOperator(world, ())._remedies["^no other voter can rebuild it"]()
+    assert world.machines.destroy.called == restores
 
 
 @pytest.mark.slow
@@ -56,6 +70,7 @@ FOUND = {
     7901408: "the recommended recovery of one shard could not be recorded, because shard 0 had lost its log too",
     7920055: "`--latest` dropped the children of a recovered parent, although the parent's base did not cover their ranges",
     7920116: "a recovery from a stale copy of a range claimed to keep the entries up to the end of the source's log",
+    7920142: "a corrupt voter ruled out a recovery, although the other survivor needed a snapshot that it could not send",
 }
 """The regression seeds, each with the bug that it found."""
 
