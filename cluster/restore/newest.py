@@ -100,7 +100,9 @@ def with_newest(
     for start, end in pairwise(sorted({*mapped, *[each.end for each in newest], *[each.end for each in shards]})):
         place = bisect_right(shards, start, key=lambda each: each.start) - 1
         owner = shards[place]
-        if found := stale.replacement(sources[owner.shard], pasts[owner.shard], start, end):
+        source = sources[owner.shard], pasts[owner.shard]
+        replacement = stale.replacement(*source, start, end)
+        if found := stale.extension(*(replacement or source), start, end) or replacement:
             if end < owner.end:
                 divide(place, end)
             if owner.start < start:

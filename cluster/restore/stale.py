@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
 
+from cluster.ids import LogIndex
 from cluster.placement.surveys import ArchivedHistory
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.overlaps import has_taken_over
@@ -46,6 +47,24 @@ class StaleCopies:
                 return self.replacement(other, longer, start, end) or (other, longer)
         return None
 
+    def extension(self, history: ArchivedHistory, past: RestoreSource, start: int, end: int) -> Source | None:
+        """Return a source for the range of a descendant that adds the entries which only a later timeline has shipped, if any.
+
+        It ends before the fork, because later entries would make a stale copy appear recent.
+        """
+        if start == history.start:
+            return None
+        found = [
+            inherited
+            for other, later in self._newest_first
+            if (other.shard, other.start) == (history.shard, history.start) and end <= other.end
+            if (inherited := _inherited(later, past)) is not None
+        ]
+        longest = max(found, key=lambda each: each.last, default=None)
+        if longest is None or (extended := self._ranges.history(history.shard, longest, history.start)) is None:
+            return None
+        return extended, longest
+
     def narrowed(self, history: ArchivedHistory, past: RestoreSource, starts: Iterable[int]) -> ArchivedHistory:
         """End a history's range at the lowest of `starts` from which the rest has a replacement. Raises ArchiveDamaged."""
         if past.point >= past.lineage.fork:
@@ -64,3 +83,13 @@ class StaleCopies:
             or any(each.at > hashes.start for each in self._ranges.splits_in(entries_after(past.entries, forks[0])))
             or has_taken_over(self._archive, past, hashes)
         )
+
+
+def _inherited(later: RestoreSource, past: RestoreSource) -> RestoreSource | None:
+    """Return the prefix of `later` in the timeline of `past`, or None unless that is a complete and longer source."""
+    forks = later.lineage.forks[len(past.lineage.forks) :]
+    last = LogIndex(forks[0] - 1) if forks else later.last
+    if last <= past.last or later.lineage.until(last) != past.lineage or (later.base and later.base.end.through > last):
+        return None
+    entries = [each._replace(last=min(each.last, last)) for each in later.entries if each.first <= last]
+    return RestoreSource(later.base, entries, past.lineage, last)

@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.archive.names import BaseName, LogName, parse_base_name, parse_log_name
-from cluster.ids import LogIndex, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.restore.catalog import Catalog
 from cluster.restore.log_dates import is_clearly_later
 from cluster.restore.restore_source import LogLineage, RestoreSource
@@ -59,7 +59,7 @@ def _beyond(
 
 
 def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]) -> dict[ShardId, str]:
-    """Return, by restored shard, an unreadable object that may contain later entries up to the target time.
+    """Return, by shard, an unreadable object that may contain later entries up to the target time.
 
     A shard that ends before a gap has already given up those entries, and entries after a consistent cut are reported with the
     cut.
@@ -95,7 +95,20 @@ def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]
             names += [name for name in after(shard, earlier, (then, past.last)) if _may_precede(catalog, name, later)]
         if names:
             hidden[shard] = names[0]
+    restored = [pasts[shard] for shard in catalog.mapped if shard != SYSTEM_SHARD]
+    for name in sorted(catalog.problems):
+        base = parse_base_name(name)
+        if base and base.shard not in catalog.mapped and any(_may_have_survived(base, past) for past in restored):
+            hidden.setdefault(base.shard, name)
     return hidden
+
+
+def _may_have_survived(base: BaseName, past: RestoreSource) -> bool:
+    """Whether a base may belong to a child that survived a recovery which a source replays.
+
+    Such a child stays in the earlier timeline, and the source's copy of its range is stale (`cluster.restore.overlaps`).
+    """
+    return past.lineage.until(past.point - 1).line <= base.line < past.lineage.line
 
 
 def _begun_later(lines: Mapping[int, LogLineage], at_ms: float) -> dict[int, LogLineage]:

@@ -71,6 +71,8 @@ FOUND = {
     7920055: "`--latest` dropped the children of a recovered parent, although the parent's base did not cover their ranges",
     7920116: "a recovery from a stale copy of a range claimed to keep the entries up to the end of the source's log",
     7920142: "a corrupt voter ruled out a recovery, although the other survivor needed a snapshot that it could not send",
+    7923071: "a recovered parent's stale copy replaced a surviving child with a corrupt base, without `--skip-unreadable`",
+    7923134: "after a recovered parent split again, `--latest` dropped the reshipped entries from an earlier child's range",
 }
 """The regression seeds, each with the bug that it found."""
 
