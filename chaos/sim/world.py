@@ -592,7 +592,8 @@ class World:
 
     def dismiss_workloads(self) -> None:
         """Keep only the general checkers, for a phase that follows the workloads' final checks."""
-        kept = (self.consensus, self.commands, self.replicas, self.story, self.routers)  # the last two connect nodes
+        connectors = (self.story, self.routers, self.fleet)  # without them, a restarted node would dial no peers
+        kept = (self.consensus, self.commands, self.replicas, *connectors)
         for observers in self.observers.values():
             observers[:] = [each for each in observers if each in kept]
 

@@ -12,6 +12,7 @@ from chaos.sim.large.draw import draw_large
 from chaos.sim.large.plan import Member
 from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, node_names, resized
+from chaos.sim.world import World
 
 
 def miniature(nodes: int) -> Scenario:
@@ -39,6 +40,18 @@ def test_nodes_join_and_receive_replicas() -> None:
     assert not outcome.violation
     assert outcome.marks["nodes_joined"] == 5
     assert outcome.marks["placement_evens_out"]
+
+
+@pytest.mark.slow
+def test_a_node_that_restarts_in_a_final_phase_dials_its_peers() -> None:
+    world = World(miniature(4))
+    for each in world.nodes.values():
+        each.boot()
+    world.dismiss_workloads()
+    node, *peers = world.running()
+    node.kill(1.0)
+    node.restart()
+    assert world.run_until(5_000.0, lambda: all(world.network.links[node.name, peer.name].up for peer in peers))
 
 
 @pytest.mark.slow
