@@ -59,7 +59,7 @@ async def test_a_page_opens_without_a_network_and_each_message_runs_once(folder:
                 await soon(has_run)
             await live.kill_all()
             await page.run("void notes.send('say', { text: 'three' })")
-            await page.until("client.outbox.length === 2")
+            await page.until("client.outbox.length === 2 && client.kept.isComplete")
             await page.call("Page.navigate", url="about:blank")
             await page.until("location.href === 'about:blank'")
             await page.call("Page.navigate", url=url)

@@ -83,8 +83,7 @@ class Browser:
         """Load a page. principal: who it is for the cluster; None if there is no network. before: runs before the client."""
         cluster = {"principal": principal, "view": view, "id": "c1", "answers": False, **more}
         page = tab or self.tab
-        await page.call("Page.navigate", url="about:blank")
-        await page.until("location.href === 'about:blank'")  # a navigation that overtakes this one may never end
+        await leave(page)
         await page.call("Page.navigate", url=self._url)
         await page.until("document.readyState === 'complete' && location.protocol === 'http:'")
         await page.run(CLUSTER % (json.dumps(cluster), before, json.dumps(arguments or {})))
@@ -106,6 +105,13 @@ async def site(folder: Path) -> AsyncIterator[Browser]:
         async with browsing(url, folder, ready="true") as tab:
             await tab.hold_time(LATE_MS)
             yield Browser(tab, url)
+
+
+async def leave(page: Tab) -> None:
+    """Leave the page once it has stored its messages, as a user does who heeds the browser's warning."""
+    await page.until("!window.client?.kept?.unsaved.size")
+    await page.call("Page.navigate", url="about:blank")
+    await page.until("location.href === 'about:blank'")  # a navigation that overtakes this one may never end
 
 
 async def saved(page: Tab) -> None:
@@ -161,6 +167,7 @@ async def test_a_page_ends_when_it_has_messages_of_somebody_else(tmp_path: Path)
         await page.run("for (let count = 0; count <= 1000; count++) notes.send('say', 'mine')")
         await page.until("refused.length")
         assert await page.run("[refused, client.unsent]") == [["OVERLOADED"], 1000]
+        await page.until("client.kept.isComplete")
         await page.run("cluster.principal = 'ben@acme'")
         await page.until("client.status === 'refused'")
         assert await page.run("[client.error.reason, notes.view ?? null, sent]") == ["OUTCOME_UNKNOWN", None, []]
@@ -207,6 +214,23 @@ async def test_messages_to_a_cluster_that_is_gone_are_never_sent_twice(tmp_path:
         assert await page.run("[errors, sent.map(([payload]) => payload)]") == [["OUTCOME_UNKNOWN"], ["never sent"]]
 
 
+async def test_the_browser_asks_before_leaving_until_a_message_is_stored(tmp_path: Path) -> None:
+    """Leaving aborts a transaction that waits for another one."""
+    block_database = """{
+      const writes = client.kept.disk.database.transaction("writes", "readwrite").objectStore("writes");
+      const hold = () => window.isReleased || (writes.count().onsuccess = hold);
+      void hold();
+    }"""
+    async with site(tmp_path) as browser:
+        page = await browser.open("ann@acme")
+        await page.run(block_database)
+        await page.run("notes.send('say', 'one')")
+        await page.until("sent.length === 1")
+        assert await page.run(ASKS)
+        await page.run("window.isReleased = true; client.kept.writing")
+        assert not await page.run(ASKS)
+
+
 async def test_a_session_that_is_ahead_of_a_corrected_clock_keeps_no_page_out(tmp_path: Path) -> None:
     """Nodes end a connection that names such a session."""
     async with site(tmp_path) as browser:
@@ -228,9 +252,10 @@ async def test_a_tab_takes_over_the_messages_of_another_one_when_that_is_closed(
         await second.run("notes.send('say', 'second')")
         await second.until("sent.length === 1")
         assert await second.run(OUTBOX) == ["second"]
-        await first.call("Page.navigate", url="about:blank")
+        await leave(first)
         await second.until("sent.length === 2")
         assert await second.run("sent[1]") == sent
+        await second.run("client.kept.writing")
         assert await second.run(f"[{OUTBOX}, {ASKS}]") == [["first", "second"], False]
 
 

@@ -57,8 +57,8 @@ export class Disk {
     return answerTo(this.database.transaction(store).objectStore(store).get(id));
   }
 
-  /** Does everything or nothing, and returns what `act` returns when the disk has it. act: gets the stores. If it has to wait for
-   * them, it returns a promise; all else is done even if the page is closed now. isStrict: it also outlives a power failure. */
+  /** Runs `act` on the stores in one transaction, and returns its result after the commit. Leaving the page may abort the
+   * transaction, so it commits at once unless `act` returns a promise. isStrict: the commit also survives a power failure. */
   async change(act, isStrict = false) {
     const transaction = this.database.transaction(STORES, "readwrite", { durability: isStrict ? "strict" : "relaxed" });
     const done = new Promise((resolve, reject) => {

@@ -58,6 +58,7 @@ async function keepPage(client, isNew = false) {
  * last: the principal and cluster of the last page that connected under the same name.
  * who: the principal and cluster of this page, once known.
  * left: the tickets of messages from closed pages that the session has not received yet.
+ * unsaved: the batches of changes whose transaction has not completed. Leaving the page may abort it.
  * gone: aborted when other pages may take over this page's writes.
  */
 class Kept {
@@ -69,6 +70,7 @@ class Kept {
     this.left = [];
     this.answers = new Map();
     this.writing = this.sending = Promise.resolve();
+    this.unsaved = new Set();
     this.held = 0;
     this.gone = new AbortController();
   }
@@ -160,8 +162,8 @@ class Kept {
       client.end(unknown(`the user changed from ${who.principal} to ${principal} while messages were pending: reload the page`));
       return false;
     }
-    await saved;
     if (!who) await this.write({ put: [...this.outbox.records.values()], drop: [] });
+    await saved;
     if (isNew) caches.delete(CACHE).then(() => keepPage(client, true));
     await this.adopt();
     this.goOn(Number(time));
@@ -185,7 +187,8 @@ class Kept {
   get isComplete() {
     const texts = followedBy(this.client).flatMap((document) => [...document.texts]);
     const isTyped = texts.some(({ local }) => local?.waiting.length); // the next edit, which is no message yet
-    return this.who && !this.isFull && !isTyped && this.client.unsent === this.outbox.records.size;
+    const isSaving = [...this.unsaved].some(({ put }) => put.size);
+    return this.who && !this.isFull && !isTyped && !isSaving && this.client.unsent === this.outbox.records.size;
   }
 
   /** Takes a step of the session. `send` sends its frames, after those before. */
@@ -211,6 +214,7 @@ class Kept {
     if (!owner || this.gone.signal.aborted) return; // nobody knows yet whose they are, or another page has them
     if (!this.next) {
       this.next = { owner, put: new Set(), drop: new Set() };
+      this.unsaved.add(this.next);
       this.writing = this.writing.then(() => this.flush());
     }
     for (const record of put) this.next.put.add(record);
@@ -234,6 +238,8 @@ class Kept {
       // The next page would send once more what it finds without a number.
       const failed = () => isLate && client.end(unknown("the browser's database has failed"));
       await disk.saveWrites({ put: [], drop: changes.put }).catch(failed);
+    } finally {
+      this.unsaved.delete(next);
     }
   }
 
