@@ -16,6 +16,7 @@ from cluster.core.deploy import metadata
 from cluster.core.deploy.bundles import BundleFetch
 from cluster.core.node_core import NodeCore
 from cluster.core.replicas import aborts, halts, held, quorum_recovery
+from cluster.core.replicas.archived_replicas import ArchivedReplicas
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.failures import ReplicaFailures
 from cluster.core.replicas.lifecycle import ReplicaLifecycle, Vacancy
@@ -29,7 +30,7 @@ from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.overview import findings, recovery, recovery_messages, recovery_safety
 from cluster.placement import recovery as planner
-from cluster.placement import recovery_omissions, recovery_ranges
+from cluster.placement import recovery_omissions, recovery_ranges, recovery_sources
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
@@ -174,9 +175,64 @@ def empty_replica_votes(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "withholds_vote", lambda *_: False)
 
 
+@mutant("fencing another node forgets the timelines that earlier plans ended", _in("empty-voter-after-fence"), checker="losses")
+def ended_lines_forgotten(patch: Patch) -> None:
+    def bar(own: quorum_recovery.QuorumRecovery, nodes: frozenset[NodeId], *plan: Any) -> None:
+        if not nodes <= own._barred:
+            own._ended_lines = {}
+        original(own, nodes, *plan)
+
+    original = patch.set(quorum_recovery.QuorumRecovery, "bar", bar)
+
+
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
 def unsurveyed_node_joins(patch: Patch) -> None:
     patch.set(metadata, "missed_recovery", lambda *_: None)
+
+
+@mutant("a recovery does not name the newer copy on a late node", _in("unknown-node-between-rounds"), checker="losses")
+def late_copy_not_named(patch: Patch) -> None:
+    patch.set(planner, "_superseded", lambda *_: ())
+
+
+@mutant(
+    "a round ignores a node that has just responded, which then stops", _in("unknown-node-within-round"), checker="processes"
+)
+def late_source_ignored(patch: Patch) -> None:
+    async def run_round(work: recovery.Recovery, *arguments: Any) -> Any:
+        work._barring.add("n4")  # the episode's late node
+        return await before(work, *arguments)
+
+    before = patch.set(recovery.Recovery, "_run_round", run_round)
+    patch.set(recovery, "_ranges_of", lambda plan: ())
+
+
+@mutant("a second recovery replaces copies that the first missed", _in("unknown-node-in-next-recovery"), checker="losses")
+def earlier_recovery_forgotten(patch: Patch) -> None:
+    patch.set(planner, "_has_ended", lambda *_: False)
+
+
+@mutant("the advice to stop a node omits its other shards", _in("stopped-with-another-shard"), checker="losses")
+def cost_of_stopping_omitted(patch: Patch) -> None:
+    patch.set(Sources, "_serves_without", lambda *_: True)
+
+
+@mutant("a lagging replica counts as a substitute for a stopped one", _in("blocked-on-both-survivors"), checker="losses")
+def any_copy_is_a_substitute(patch: Patch) -> None:
+    patch.set(recovery_sources, "_can_replace", lambda *_: True)
+
+
+@mutant("an outvoted survivor wins a tie with an intact one", _in("outvoted-beside-intact"), checker="archives")
+def outvoted_source_preferred(patch: Patch) -> None:
+    patch.set(recovery_sources, "_outvoted", lambda replica: set())
+
+
+@mutant("a recovery silently switches to an outvoted source", _in("outvoted-second-source"), checker="losses")
+def outvoted_source_not_announced(patch: Patch) -> None:
+    def warned(order: ShardRecovery, caution: str, *losses: str) -> Any:
+        return before(order, caution)
+
+    before = patch.set(ShardRecovery, "warned", warned)
 
 
 @mutant("a node does not register again when a peer falls silent", _in("two-unregistered-survivors"), checker="repairs")
@@ -397,6 +453,17 @@ def handover_erased_by_base(patch: Patch) -> None:
     patch.set(StoredShard, "erase_own_history", lambda stored, shard, end, batch: erase_history(shard, batch))
 
 
+@mutant("a base is installed after another command has discarded it", _in("base-from-two-commands"), checker="losses")
+def base_unchecked(patch: Patch) -> None:
+    patch.set(ArchivedReplicas, "_receiving", lambda loader, order, now_ms: loader._replica(order.shard, order.vacated, now_ms))
+
+
+@mutant("a base is loaded into a replica whose writes are dropped", _in("base-over-failed-replica"), checker="losses")
+def base_dropped(patch: Patch) -> None:
+    patch.set(ArchivedReplicas, "_receiving", lambda loader, order, now_ms: loader._replica(order.shard, order.vacated, now_ms))
+    patch.set(quorum_recovery.QuorumRecovery, "restart_failed", lambda recovery, shard: False)
+
+
 @mutant("a parent that has yet to cede a range outranks its child", _in("cession-behind-halt"), checker="losses")
 def ceded_range_in_new_line(patch: Patch) -> None:
     patch.set(recovery_ranges, "line_at", lambda at, line, splits: line)
@@ -469,6 +536,16 @@ def reserve_blocks_split(patch: Patch) -> None:
 @mutant("a split writes over a child that has lost its log", _in("split-over-lost-child"), checker="losses")
 def lost_child_overwritten(patch: Patch) -> None:
     patch.set(ReplicaLifecycle, "_vacate_lost", lambda lifecycle, shard: Vacancy.FREE)
+
+
+@mutant("a split discards the last intact copy of its child", _in("split-over-corrupt-copies"), checker="losses")
+def parent_not_reserved(patch: Patch) -> None:
+    patch.set(Reserves, "delays_split", lambda reserves, parent, staging: False)
+
+
+@mutant("a child that is created again displaces its corrupt reserve", _in("rejoin-after-repeated-split"), checker="losses")
+def corrupt_reserve_displaced(patch: Patch) -> None:
+    patch.set(ReplicaLifecycle, "_ends_at_split", lambda lifecycle, shard: False)
 
 
 @mutant("a split erases a corrupt child in favor of its older reserve", _in("split-over-two-copies"), checker="losses")

@@ -43,6 +43,8 @@ from cluster.restore import (
     orphans,
     restore,
     restore_source,
+    sources,
+    stale,
     survivors,
     unreadable,
 )
@@ -557,6 +559,49 @@ def stale_copy_not_replaced(patch: Patch) -> None:
     patch.set(StaleCopies, "replacement", lambda *arguments: None)
 
 
+@mutant("a stale copy of a range counts as complete after the fork", _in("stale-range-beside-missing-base"), checker="losses")
+def stale_end_unreported(patch: Patch) -> None:
+    patch.set(omissions, "stale_ends", lambda *arguments: ())
+
+
+@mutant("a corrupt base of an earlier timeline counts as harmless", _in("stale-range-beside-corrupt-base"), checker="losses")
+def surviving_child_overlooked(patch: Patch) -> None:
+    patch.set(unreadable, "may_have_survived", lambda *arguments: False)
+
+
+@mutant("a corrupt base of an ancestor counts as harmless", _in("corrupt-base-of-parent"), checker="losses")
+def base_of_ancestor_overlooked(patch: Patch) -> None:
+    patch.set(survivors, "later_bases", lambda *arguments: ())
+
+
+@mutant("only the best copy of a shard reveals a stale range", _in("stale-range-beside-second-copy"), checker="losses")
+def second_copy_beside_stale_range(patch: Patch) -> None:
+    def source(archive: Any, starts: Any, replicas: Any) -> Any:
+        return survivors.ArchiveSource(archive, starts, {each.shard: each for each in reversed(replicas)}.values())
+
+    patch.set(recovery, "ArchiveSource", source)
+
+
+@mutant("only a parent can replace an abandoned child", _in("abandoned-child-beside-heir"), checker="losses")
+def heir_of_abandoned_child_overlooked(patch: Patch) -> None:
+    patch.set(survivors.ArchiveSource, "_name_heirs", lambda source, orders: orders)
+
+
+@mutant("only an archived shard can have been abandoned", _in("abandoned-child-survives"), checker="losses")
+def abandoned_replica_overlooked(patch: Patch) -> None:
+    successors_of = patch.set(survivors, "successors_of", lambda archive, pasts, surviving: successors_of(archive, pasts, ()))
+
+
+@mutant("the source of a ceded range ends at the first fork", _in("ceded-range-after-two-forks"), checker="losses")
+def extension_ends_at_first_fork(patch: Patch) -> None:
+    patch.set(stale, "last_owned", lambda *arguments: 0)
+
+
+@mutant("a recovery ignores the reshipped entries of a ceded range", _in("ceded-range-after-two-forks"), checker="losses")
+def reshipped_source_ignored(patch: Patch) -> None:
+    patch.set(sources, "reshipped_pasts", lambda *arguments: ())
+
+
 @mutant("a command that was archived before its unsafe isolation is replayed", _in("overruled-survivor"), checker="states")
 def unsafe_isolation_overlooked(patch: Patch) -> None:
     patch.set(catalog, "abandoned_runs", lambda part, run: iter(()))
@@ -583,6 +628,7 @@ def packs_of_plan_unread(patch: Patch) -> None:
 )
 def ownership_assumed(patch: Patch) -> None:
     patch.set(ProvenRanges, "has_owned", lambda ranges, lineage, start, end: True)
+    patch.set(ProvenRanges, "owned_end", lambda ranges, shard, line: math.inf)
 
 
 @mutant("a message's cause names the entry before the one that sent it", _in("payment-in-flight"), checker="states")

@@ -19,7 +19,7 @@ from cluster.cli.backup_plan import SETTINGS_LOST, say_unarchived, say_unreadabl
 from cluster.cli.output import changing, err, if_json, in_terminal, out, progress, say, styled, table, wants_json
 from cluster.cli.reach import Cluster, run
 from cluster.command_errors import CommandFailed, Refused, WrongUsage
-from cluster.errors import InvalidRequest, NothingSurvives
+from cluster.errors import ApplyHalted, InvalidRequest, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview import lost_code
 from cluster.overview.calls import Place, ask_one
@@ -71,6 +71,9 @@ def recover(
     ] = False,
     accept_less: Annotated[
         bool, typer.Option("--accept-less", help="Resume an interrupted recovery even if the new plan keeps less data.")
+    ] = False,
+    retry_halted: Annotated[
+        bool, typer.Option("--retry-halted", help="Recover shard 0 from a halted reserve, once the cause is removed.")
     ] = False,
     no_safety_copy: Annotated[
         bool, typer.Option("--no-safety-copy", help="Do not save a copy of each survivor's data directory first.")
@@ -124,6 +127,8 @@ def recover(
         _check_nothing_given_up(plan, offer=not archive and work.archives)
     _show(plan, work.lost_erasures, offer=not archive and work.archives)
     if not dry_run and not plan.done:
+        if not retry_halted:
+            _check_system_not_halted(plan)
         if not accept_less:
             _confirm_again(plan)
         out.print()
@@ -167,7 +172,7 @@ def _check_nothing_given_up(plan: RecoveryPlan, *, offer: bool) -> None:
 
     offer: whether to suggest the archive, which was not read.
     """
-    forfeits = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.needs_give_up]
+    forfeits = [f"shard {each.shard}: {each.caution}" for each in plan.shards if each.needs_give_up] + _superseded(plan)
     archive = ["add --archive STORE"] if offer else []
     if plan.dead:
         steps = ["start one of the nodes that hold it", *archive, "add --give-up, and its documents are lost"]
@@ -177,9 +182,28 @@ def _check_nothing_given_up(plan: RecoveryPlan, *, offer: bool) -> None:
         raise Refused(". ".join(forfeits), next_step="; or ".join(steps), reason=NothingSurvives.reason)
 
 
+def _superseded(plan: RecoveryPlan) -> list[str]:
+    return [
+        f"shard {shard} is already recovered, but {node} may have more of its earlier data: that copy is deleted"
+        for node, shard in plan.superseded
+    ]
+
+
 def _no_copy(plan: RecoveryPlan) -> str:
     is_unusable = any(each.forfeited for each in plan.shards if each.shard in plan.dead)
     return f"no {'usable ' if is_unusable else ''}copy of {numbers(plan.dead)} survives"
+
+
+def _check_system_not_halted(plan: RecoveryPlan) -> None:
+    """Raise Refused if the source of shard 0 is a halted reserve. Only the operator knows whether it would halt again."""
+    for each in plan.shards:
+        if each.shard == SYSTEM_SHARD and each.halted_at:
+            raise Refused(
+                f"shard 0 must record the recovery, but its reserve on {each.source} has halted",
+                next_step=f"remove the cause, delete suspects.json in the data directory of {each.source}, restart it, and "
+                "add --retry-halted; or restore an earlier time: moot backup restore --help",
+                reason=ApplyHalted.reason,
+            )
 
 
 def _confirm_again(plan: RecoveryPlan) -> None:
@@ -260,6 +284,8 @@ def _row(plan: RecoveryPlan, *, done: bool) -> dict[str, Any]:
 
 def _show(plan: RecoveryPlan, erasures: list[ErasedName], *, offer: bool) -> None:
     """Print the plan. With `offer`, suggest the archive, which was not read."""
+    for warning in _superseded(plan):
+        _warn(warning)
     if not plan.shards:
         say("no shard is left to recover" + ("" if plan.done else "; the lost nodes are still to be removed"))
         return

@@ -256,6 +256,7 @@ class NodeCore:
         self._splits = SplitExecutor(
             context,
             self._held,
+            reserves,
             self.routes.locate,
             self.placement.map_sync.report_split,
             self.divergences,

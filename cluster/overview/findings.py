@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from cluster.ids import SYSTEM_SHARD
 from cluster.overview import divergences, lost_code
+from cluster.overview.blocked_shards import blocked_remedies
 from cluster.overview.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.halts import frozen_warnings, remedy_of, text_of
 from cluster.overview.releases import mixture, python_mixture
@@ -82,7 +83,8 @@ def lacks_copies(data: dict[str, Any]) -> bool:
 
 def _shards(data: dict[str, Any]) -> Iterator[Finding]:
     stopped = data["shards_without_quorum"]
-    leaderless = [shard for shard in data["shards_leaderless"] if shard not in stopped]
+    blocked = dict(blocked_remedies(data))
+    leaderless = [shard for shard in data["shards_leaderless"] if shard not in stopped and shard not in blocked]
     short = [shard for shard in data["shards_under_replicated"] if shard not in stopped]
     away = {row["node_id"] for row in data["nodes"] if row["state"] != "alive"}  # a recovery must account for every node
     # No recovery can finish if the system shard cannot record it.
@@ -101,6 +103,8 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding(
             "error", "quorum", text, restore or f"{first}continue it: moot shards recover --lost {missing} --dry-run"
         )
+    for shard, remedy in blocked.items():
+        yield _finding("error", "leader", f"shard {shard} is blocked: no up-to-date voter is healthy", restore or remedy)
     if leaderless:
         yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", restore or _without_leader(data, leaderless))
     if short:
@@ -125,9 +129,8 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
     for row in data["halted"]:
         if (row["shard"], row["node_id"]) in lagging:
             continue  # the leader's lag report is more informative
-        yield _finding(
-            "error", "halted", text_of(row), restore if restore and row.get("kind") == "only_voter" else remedy_of(row)
-        )
+        remedy = restore if restore and row.get("kind") == "only_voter" else remedy_of(row)
+        yield _finding("error", "halted", text_of(row), "" if row["shard"] in blocked else remedy)
     for told in frozen_warnings(data.get("frozen", ())):
         yield _finding("warning", "frozen", *told)
 

@@ -78,7 +78,10 @@ NEXT_STEPS: Final = {
         "start the node under a new name, in an empty directory; if the node with the old name is permanently lost, remove "
         "it: moot node decommission"
     ),
-    "NODE_REMOVED": "empty the node's data_dir and start the node under a new name, with --join",
+    "NODE_REMOVED": (
+        "start the node under a new name, in an empty directory, with --join; if a recovery removed the node, keep its old "
+        "data_dir, which may have the last copy of some commands"
+    ),
     "INVITATION_INVALID": "create a new invitation on any node of the cluster: moot node invite",
     "CLOCK_SKEWED": "synchronize the machine's clock, for example with NTP, and start the node again",
     "RELEASE_MISMATCH": "install a release that is closer to the cluster's release; moot nodes shows the release of each node",

@@ -77,7 +77,7 @@ class Recovery:
     safety: the step that saves the safety copies. By default, they are saved without being reported.
 
     `plan` sets these attributes:
-    archives: whether the cluster has an archive that all surviving nodes still use.
+    archives: whether a survivor has an archive, and none has stopped using its archive.
     lost_code: the code that no survivor has, if the archive is not used (see `find_lost`).
     lost_erasures: the erasures that the archive records but the plan does not preserve.
     problems: the problem with each unusable archive object, by name.
@@ -133,17 +133,16 @@ class Recovery:
         surveys = await self._survey()
         if not self._survivors:
             return plan_recovery(surveys, self._lost)  # raises the applicable error
-        statuses = await asyncio.gather(*[ask_one(place, "GetStatus") for place in self._survivors.values()])
-        status = statuses[0]
+        statuses = await self._checked_statuses()
         objections = {each.node_id: each.archive.ended for each in statuses if each.archive.ended}
-        self.archives = status.HasField("archive") and not objections
+        self.archives = any(each.HasField("archive") for each in statuses) and not objections
         if self._open_archive is None:
             self.lost_code = await find_lost(dict(zip(self._survivors.values(), statuses, strict=True)))
         else:
             check_objections(objections)
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
-            replicas = [each for survey in surveys for each in survey.replicas]
-            self._source = ArchiveSource(self._open_archive(status.cluster_id), starts, replicas)
+            replicas = [each for survey in surveys for each in (*survey.replicas, *survey.other_copies)]
+            self._source = ArchiveSource(self._open_archive(statuses[0].cluster_id), starts, replicas)
             # This must precede planning, whose errors may advise discarding a survivor in favor of the archive.
             await self._check_provenance(self._source.provenance, surveys)
         plan, source = await self._settled_plan(surveys), self._source
@@ -164,6 +163,15 @@ class Recovery:
         self._checked, self._given_up = _identities(plan, loads), frozenset(stub.document for stub in lacks.stubs)
         self.lost_erasures = source.lost_erasures(plan)
         return cautioned(source.name_unplaced(plan), loads, lacks)
+
+    async def _checked_statuses(self) -> list[Any]:
+        """Return the survivors' statuses. Raises InvalidRequest unless they are of one cluster, which surveys do not show."""
+        statuses = await asyncio.gather(*[ask_one(place, "GetStatus") for place in self._survivors.values()])
+        clusters = {each.cluster_id: node for node, each in zip(self._survivors, statuses, strict=True) if each.cluster_id}
+        if len(clusters) > 1:
+            nodes = " and ".join(f"{node} at {self._survivors[node].address}" for node in clusters.values())
+            raise InvalidRequest(f"{nodes} belong to different clusters: correct --address, or stop the other cluster's node")
+        return statuses
 
     async def _check_provenance(self, provenance: Provenance, surveys: Sequence[Survey]) -> None:
         """Raise ForeignArchive unless the archive holds the history of the survivors."""
@@ -217,6 +225,7 @@ class Recovery:
         others = {node: place for node, place in places.items() if node not in lost}
         answers, of_lost = await asyncio.gather(ask(others, timeout_s=SURVEY_TIMEOUT_S), ask(lost))
         surveys = {node: survey_of(each) for node, each in (answers | of_lost).items() if not isinstance(each, ClusterError)}
+        surveys = {node: each for node, each in surveys.items() if each.node == node}  # an address may have been reused
         for node, survey in surveys.items():
             if survey.ceilings is None and node in others:
                 await _check_is_old(node, places[node])
@@ -292,6 +301,8 @@ class Recovery:
         done = {each.shard: each for each in agreed.shards}
         while idle < IDLE_ROUNDS_MAX:
             self._begun |= {each.shard for each in plan.shards}
+            if self._barring and not self._barring.issuperset(self._survivors):
+                await self._checked_statuses()
             await self._safety.run(self._survivors, self._surveys, plan)  # in every round, because a node may have joined
             try:
                 await self._bar(agreed.lost, plan)
@@ -346,6 +357,8 @@ class Recovery:
             if shards:
                 fresh = await self._settled_plan(await self._survey(), plan.line)
                 if _ranges_of(fresh) != _ranges_of(plan) or not set(fresh.unreported) <= set(plan.unreported):
+                    return ()
+                if not self._barring.issuperset(self._survivors):  # a node that has just responded may be a better source
                     return ()
                 fresh.check_within(agreed)  # a later plan would no longer list the recovered shards
         await self._recover(shards)
@@ -422,4 +435,4 @@ def _state_of(plan: RecoveryPlan) -> object:
 
 
 def _ranges_of(plan: RecoveryPlan) -> object:
-    return [(each.shard, each.end, each.cessions) for each in plan.next_shards if each.origin is Origin.SURVIVOR]
+    return [(each.shard, each.source, each.end, each.cessions) for each in plan.next_shards if each.origin is Origin.SURVIVOR]

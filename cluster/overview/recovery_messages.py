@@ -52,6 +52,7 @@ def survey_of(answer: Any) -> Survey:
         tuple([_continuation(each) for each in answer.agreed]),
         tuple([_replica(each) for each in answer.other_copies]),
         answer.recorded_replica_id,
+        answer.no_room,
     )
 
 

@@ -134,6 +134,7 @@ async def overview_data(
         "shards_changing": sorted({shard for answer, _ in heard for shard in answer.shards_changing}),
         "shard_map_version": status.shard_map_version,
         "halted": _halted_rows([(answer.node_id, each) for answer, halted in heard for each in halted.halted]),
+        "replica_logs": [{"node_id": answer.node_id, **row_of(each)} for answer, halted in heard for each in halted.logs],
         "frozen": sorted({f"{each.space}/{each.key}" for _, halted in heard for each in halted.frozen}),
         "divergences": [{key: row[key] for key in STATUS_KEYS} for row in merged_reports(reports)],
         "code_lost": await find_lost(statuses),

@@ -38,6 +38,7 @@ from cluster.errors import (
     NothingSurvives,
     QuorumStands,
     StaleConfiguration,
+    StorageFull,
     UnknownNode,
     UnknownShard,
 )
@@ -45,8 +46,18 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_omissions import name_omissions
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
-from cluster.placement.recovery_sources import Sources, is_recorded, recovered_replica
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, Continuation, Continuations, ShardStart, Survey
+from cluster.placement.recovery_sources import Sources, has_quorum, is_recorded, recovered_replica
+from cluster.placement.surveys import (
+    NOWHERE,
+    ArchivedHistory,
+    Ceilings,
+    Continuation,
+    Continuations,
+    ShardStart,
+    StoredCopy,
+    Survey,
+    line_at,
+)
 
 SHARD_IDS_SKIPPED = 100_000
 """The lost majority of the system shard may have allocated more shard IDs, so new ones start at a multiple of this."""
@@ -75,7 +86,8 @@ def plan_recovery(
     Raises InvalidRequest, UnknownNode, UnknownShard, NodeAlive or LossIncomplete for the operator's mistakes. Raises
     QuorumStands if no shard needs recovery or a named one does not, NothingSurvives if a named shard or the system shard has no
     source, and StaleConfiguration while a recovered shard has yet to split or to elect a leader. If nothing is left to
-    plan, raises any error of `_check_carried_out`. Raises ApplyHalted if the system shard has a quorum but cannot serve.
+    plan, raises any error of `_check_carried_out`. Raises ApplyHalted or StorageFull if the system shard could not record the
+    recovery.
     """
     begun = frozenset[NodeId]().union(*[survey.barred for survey in surveys])
     survivors = [survey for survey in surveys if survey.node not in lost]
@@ -119,10 +131,14 @@ def plan_recovery(
     plan = RecoveryPlan(
         tuple(sorted(lost | earlier)), bool(begun & lost), removed, shards, dead, unrecorded, unreported, lowered=lowered
     )
+    if not plan.done:
+        plan = replace(plan, superseded=_superseded(sources, survivors, lost, begun))
     if not (plan.done or system) and SYSTEM_SHARD in sources.holders and not sources.has_quorum(SYSTEM_SHARD):
         raise InvalidRequest("shard 0 must record the recovery, but has no majority either: add --shard 0")
-    if not plan.done and sources.has_quorum(SYSTEM_SHARD):
-        _check_system_can_lead(sources)
+    if system:
+        _check_system_source(system[0], sources, survivors)
+    elif not plan.done and sources.has_quorum(SYSTEM_SHARD):
+        _check_system_can_lead(sources, survivors)
     if plan.done and (electing := [each.shard for survey in survivors for each in survey.replicas if each.electing]):
         raise StaleConfiguration(f"shard {min(electing)} has not elected a leader yet")
     if plan.done:
@@ -186,6 +202,41 @@ def _lowered(shards: Sequence[ShardRecovery], survivors: Sequence[Survey]) -> tu
     return tuple(sorted(lowered))
 
 
+def _superseded(
+    sources: Sources, survivors: Sequence[Survey], lost: frozenset[NodeId], begun: frozenset[NodeId]
+) -> tuple[tuple[NodeId, ShardId], ...]:
+    """Return `RecoveryPlan.superseded`. Such a node would no longer stop as unsurveyed after it has accepted a plan."""
+    # A node that joined after a recovery has not fenced its lost nodes either, but knows of their removal.
+    late = {each.node: each for each in survivors if lost.isdisjoint(each.barred) or begun - each.barred - each.removed}
+    recovered = Continuations(
+        each
+        for survey in survivors
+        if survey.node not in late
+        for each in survey.agreed
+        if any(replica.line > each.extent.line for replica in sources.replicas(each.shard).values())
+    )
+    found = set()
+    for copy in [each for each in sources.copies if each.node in late]:
+        replica, survey, plans = copy.replica, late[copy.node], recovered.replacing(copy)
+        cut = [each for each in plans if each.extent.line == replica.line and each.extent.index < replica.damaged_through]
+        for each in (*recovered.losing(copy), *cut):
+            if any(replica.line < other.line for other in sources.replicas(each.shard).values()):
+                found.add((copy.node, each.shard))
+        # Nodes keep only their latest plans, so the amount that an earlier recovery kept may be unknown.
+        is_unsurveyed = survey.ceilings is not None and not survey.agreed and begun - survey.barred - survey.removed
+        if is_unsurveyed and all(each.extent.line > replica.line for each in plans) and _has_ended(sources, copy):
+            found.add((copy.node, replica.shard))
+    return tuple(sorted(found))
+
+
+def _has_ended(sources: Sources, copy: StoredCopy) -> bool:
+    """Return whether a copy has entries, and its shard or its first hash has continued in a later timeline."""
+    shard = copy.replica.shard
+    covering = [] if shard == SYSTEM_SHARD else [each.replica for each in sources.copies_at[copy.start]]
+    lines = [line_at(copy.start, each.line, each.splits) for each in (*sources.replicas(shard).values(), *covering)]
+    return bool(copy.replica.extent.index) and max(lines, default=0) > copy.replica.line
+
+
 def _plan_system(
     sources: Sources, survivors: Sequence[Survey], only: frozenset[ShardId]
 ) -> tuple[tuple[ShardRecovery, ...], ShardRecovery | None]:
@@ -210,17 +261,43 @@ def _plan_system(
     return (found,), None
 
 
-def _check_system_can_lead(sources: Sources) -> None:
-    """Raise ApplyHalted if no voter of the system shard, which has a quorum, could record the recovery."""
+def _check_system_source(order: ShardRecovery, sources: Sources, survivors: Sequence[Survey]) -> None:
+    """Raise ApplyHalted or StorageFull if the system shard could not record the recovery once it is recovered itself."""
+    # A reserve retries its command only when it is recovered, so no remedy could end its halt beforehand.
+    if order.halted_at and not (replica := sources.replicas(SYSTEM_SHARD)[order.source]).stopped:
+        raise ApplyHalted(
+            f"shard 0 must record the recovery, but has halted on {order.source} ({replica.unwell}). Remove the cause, delete "
+            f"suspects.json in the data directory of {order.source}, restart it, and then repeat this command. If the cause "
+            "cannot be removed, restore an earlier time: moot backup restore --help"
+        )
+    _check_room([order.source], survivors)
+
+
+def _check_room(leaders: Sequence[NodeId], survivors: Sequence[Survey]) -> None:
+    """Raise StorageFull if all possible leaders of the system shard are low on disk space."""
+    reasons = [survey.no_room for survey in survivors if survey.node in leaders]
+    if all(reasons):
+        raise StorageFull(f"shard 0 must record the recovery, but {reasons[0]}")
+
+
+def _check_system_can_lead(sources: Sources, survivors: Sequence[Survey]) -> None:
+    """Raise ApplyHalted or StorageFull if no voter of the system shard, which has a quorum, could record the recovery."""
     replicas = sources.replicas(SYSTEM_SHARD)
     newest = max([each for each in replicas.values() if each.voters], key=lambda each: each.newness)
     faults = {node: each.unwell for node, each in replicas.items() if node in newest.voters + newest.outgoing}
-    if all(faults.values()):
-        node = min(faults)
+
+    def can_win(candidate: NodeId) -> bool:
+        votes = frozenset(node for node in faults if replicas[node].newness <= replicas[candidate].newness)
+        return has_quorum(votes, newest.voters, newest.outgoing)
+
+    healthy = [node for node, fault in faults.items() if not fault]
+    if not any(map(can_win, healthy)):
+        node = min(faults.keys() - healthy)
         raise ApplyHalted(
             f"shard 0 must record the recovery, but none of its voters can lead ({node}: {faults[node]}). Apply the remedy "
             "that `moot status` prints, and then repeat this command"
         )
+    _check_room(healthy, survivors)
 
 
 def _check_split(sources: Sources, continued: frozenset[ShardId]) -> None:
@@ -303,7 +380,12 @@ def _check_lost(
         hearing = sorted({survey.node for survey in surveys if node in survey.heard or survey.node == node})
         if hearing and node not in begun:
             who = "it is responding" if node in hearing else f"{', '.join(hearing)} can still reach it"
-            raise NodeAlive(f"{node} is not lost: {who}", node=node)
+            running = lost.intersection(survey.node for survey in surveys)
+            cost = f" ({Sources(surveys, lost, ()).cost_of_stopping(running)})" if running else ""
+            heard = frozenset[NodeId]().union(*[survey.heard for survey in surveys])
+            if unreported := ", ".join(sorted(heard - running - begun)):
+                cost += f" ({unreported} may have the best copy of any shard: no report was received)"
+            raise NodeAlive(f"{node} is not lost: {who}{cost}", node=node)
     if fenced := sorted(begun.intersection(survey.node for survey in survivors)):  # it must not count toward a quorum
         names = ", ".join(fenced)
         raise InvalidRequest(

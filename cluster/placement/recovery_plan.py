@@ -93,6 +93,7 @@ class ShardRecovery:
     halted_at, saved, history_gap: see `SurvivingReplica`.
     history_deleted: the index up to which the survivors' command history is lost by loading a base or a reserve, or 0.
     stale_end: set if `archived` continues after a recovery that may have loaded it without this range.
+    other_losses: the losses in `caution` that a comparison of extents does not show, each as a noun phrase.
     """
 
     shard: ShardId
@@ -125,6 +126,7 @@ class ShardRecovery:
     history_deleted: LogIndex = NOWHERE
     abandoned: tuple[ShardId, ...] = ()
     stale_end: StaleEnd | None = None
+    other_losses: frozenset[str] = frozenset()
 
     @property
     def kept(self) -> tuple[int, LogIndex]:
@@ -215,9 +217,10 @@ class ShardRecovery:
         splits = self.splits if self.archived is None else self.splits + self.archived.splits
         return any(self.start < each.at <= child.start for each in splits)
 
-    def warned(self, caution: str) -> ShardRecovery:
-        """Return a copy with an additional warning."""
-        return replace(self, caution="; ".join(filter(None, [self.caution, caution])))
+    def warned(self, caution: str, *losses: str) -> ShardRecovery:
+        """Return a copy with an additional warning, and the `other_losses` that it announces."""
+        cautions = "; ".join(filter(None, [self.caution, caution]))
+        return replace(self, caution=cautions, other_losses=self.other_losses.union(losses))
 
     def abandoning(self, shard: ShardId, caution: str) -> ShardRecovery:
         """Return a copy that gives up the archived commands of another shard, with this warning."""
@@ -240,6 +243,8 @@ class RecoveryPlan:
     nodes may have used them. Both are 0 if a survivor runs a release before 0.4.
     lowered: the shards for which this plan is worse than the plan of an earlier, interrupted attempt. For each, this plan
     keeps fewer log entries or less command history, or deletes a copy that the earlier plan did not warn about.
+    superseded: each node that an earlier plan did not survey, with a shard that may have been recovered from an older copy than
+    the node's. The node's copy is deleted once it has fenced the lost nodes.
     """
 
     lost: tuple[NodeId, ...]
@@ -252,6 +257,7 @@ class RecoveryPlan:
     next_shard: int = 0
     version: int = 0
     lowered: tuple[ShardId, ...] = ()
+    superseded: tuple[tuple[NodeId, ShardId], ...] = ()
 
     @property
     def done(self) -> bool:
@@ -265,6 +271,9 @@ class RecoveryPlan:
 
     def check_within(self, agreed: RecoveryPlan) -> None:
         """Raise an error if this plan loses more of any range than the earlier plan that the operator confirmed."""
+        if late := set(self.superseded).difference(agreed.superseded):
+            node, shard = min(late)
+            raise NothingSurvives(f"{node} responded late, and may have more of shard {shard} than was recovered", shards=shard)
         by_id = {each.shard: each for each in agreed.shards}
         ranged = sorted([each for each in agreed.shards if each.end], key=lambda each: each.start)
         starts, ends = [each.start for each in ranged], [each.end for each in ranged]
@@ -287,6 +296,9 @@ class RecoveryPlan:
                 )
             if not same and not (overlapping and overlapping[0].start <= each.start):
                 raise StaleConfiguration(f"shard {each.shard} has also lost its majority, but was not in the plan")
+            if losses := each.other_losses.difference(*[told.other_losses for told in same + overlapping]):
+                what = f"shard {each.shard} may now lose {' and '.join(sorted(losses))}"
+                raise NothingSurvives(f"{what}, which the confirmed plan did not include", shards=each.shard)
 
     @property
     def next_shards(self) -> tuple[ShardRecovery, ...]:

@@ -104,8 +104,11 @@ class Sources:
         self.starts = {each.shard: each.start for survey in by_age for each in survey.starts}
         self.reported = {each.shard for each in by_age[-1].starts if each.reported}
         for survey in sorted(survivors, key=lambda survey: survey.node):
+            doubled = {each.shard for each in survey.other_copies}
             for replica in survey.replicas:
-                if not (replica.reserve and replica.is_corrupt):  # it is only in `copies`, so a plan can give it up
+                # A lost replica cannot become a reserve while its node has one.
+                is_reserve = replica.reserve or (replica.stopped and replica.shard in doubled)
+                if not (is_reserve and replica.is_corrupt):  # it is only in `copies`, so a plan can give it up
                     self._replicas.setdefault(replica.shard, {})[survey.node] = replica
         self.copies = [
             StoredCopy(survey.node, self.starts.get(each.shard, 0), each)
@@ -208,7 +211,31 @@ class Sources:
 
     def stopping(self, nodes: Collection[NodeId]) -> str:
         """Return the instructions for recovering without these survivors."""
-        return f"stop {','.join(sorted(nodes))} and run: moot shards recover --lost {','.join(sorted({*self._lost, *nodes}))}"
+        names, lost = ",".join(sorted(nodes)), ",".join(sorted({*self._lost, *nodes}))
+        return f"stop {names} and run: moot shards recover --lost {lost} ({self.cost_of_stopping(nodes)})"
+
+    def cost_of_stopping(self, nodes: Collection[NodeId]) -> str:
+        """Return a warning about the data that only these survivors have. Once they are stopped, no plan can name it."""
+        remaining: dict[ShardId, list[SurvivingReplica]] = {}
+        for each in self.copies:
+            if each.node not in nodes:
+                remaining.setdefault(each.replica.shard, []).append(each.replica)
+        shards = {
+            copy.shard
+            for copy in [each.replica for each in self.copies if each.node in nodes]
+            if (copy.stopped or not self._serves_without(copy.shard, nodes))
+            and not any(_can_replace(other, copy) for other in remaining.get(copy.shard, ()))
+        }
+        advice = "a stopped node saves no safety copy, so keep its data directory"
+        if not shards:
+            return advice
+        which = f"{'shard' if len(shards) == 1 else 'shards'} {', '.join(map(str, sorted(shards)))}"
+        return f"a recovery without {','.join(sorted(nodes))} loses the best copy of {which}; {advice}"
+
+    def _serves_without(self, shard: ShardId, nodes: Collection[NodeId]) -> bool:
+        replicas = self.replicas(shard)
+        intact = {node for node, each in _attached(replicas).items() if not (each.unwell or each.lacks_history)}
+        return _is_majority(intact.difference(nodes), replicas)
 
     def _voters(self, shard: ShardId) -> tuple[NodeId, ...]:
         newest = _newest_configured(self.replicas(shard))
@@ -270,7 +297,7 @@ class Sources:
         newer = [each for each in usable if found is None or each.exceeds(found.continuation)]
         if not newer:
             return None
-        copy = max(newer, key=lambda each: (each.replica.line, each.start, each.replica.newness, each.replica.saved, each.node))
+        copy = max(newer, key=_reserve_merit)
         replica = copy.replica
         order = replace(
             self._from_replica(shard, copy.node, replica),
@@ -332,7 +359,7 @@ class Sources:
             return _warned_of_outvoted(found, doubts | inherited)
         # Use the same node, or the next plan could prefer the survivor again.
         order = replace(self._order(found.shard, found.source), start=found.start)
-        return self._replacing(replace(order, caution=found.caution), history)
+        return self._replacing(order.warned(found.caution, *found.other_losses), history)
 
     def _overruled(self, node: NodeId, start: int, end: int) -> Iterator[tuple[ShardId, UnsafeIsolation]]:
         """Yield the isolated commands that a node may have run in this hash range, each with the shard that logged it."""
@@ -394,7 +421,12 @@ class Sources:
 
     def _from_replica(self, shard: ShardId, source: NodeId, best: SurvivingReplica) -> ShardRecovery:
         caution = ""
-        if best.halted_at:
+        if best.halted_at and shard == SYSTEM_SHARD:
+            caution = (
+                f"{source} has halted at entry {best.halted_at}, and retries it only after the lost nodes are fenced. The "
+                "recovery cannot finish unless the cause is removed"
+            )
+        elif best.halted_at:
             caution = (
                 f"{source} has halted at entry {best.halted_at}. Isolating that command loses it and all later commands of its "
                 "document, even if they were acknowledged"
@@ -477,6 +509,23 @@ def _giving_up(order: ShardRecovery, node: NodeId, what: str) -> ShardRecovery:
     return replace(order.warned(caution), forfeited=tuple(sorted({*order.forfeited, node})))
 
 
+def _can_replace(other: SurvivingReplica, copy: SurvivingReplica) -> bool:
+    """Return whether a recovery could get from `other` all that another copy of the same shard has."""
+    halts_earlier = 0 < other.halted_at < (copy.halted_at or copy.last_index + 1)
+    is_faultier = halts_earlier or (other.is_corrupt and not copy.is_corrupt) or bool(_outvoted(other) - _outvoted(copy))
+    has_history = other.history_gap in (NO_GAP, copy.history_gap)
+    return has_history and other.end >= copy.end and not (is_faultier or copy.has_more_than(other.extent))
+
+
+def _outvoted(replica: SurvivingReplica) -> set[str]:
+    return {each.document for each in replica.outvoted}
+
+
+def _reserve_merit(copy: StoredCopy) -> tuple[int, int, Newness, LogIndex, int, LogIndex, NodeId]:
+    replica = copy.replica
+    return replica.line, copy.start, replica.newness, replica.extent.index, -len(_outvoted(replica)), replica.saved, copy.node
+
+
 def _why_unusable(replica: SurvivingReplica) -> str:
     if replica.unwell:
         return f"cannot serve ({replica.unwell})"
@@ -500,7 +549,7 @@ def _is_majority(nodes: Iterable[NodeId], replicas: Mapping[NodeId, SurvivingRep
 def warned_of_corrupt_log(order: ShardRecovery, node: NodeId, replica: SurvivingReplica) -> ShardRecovery:
     """Return `order` with a warning about the entries that a copy has from its first corrupt one onward."""
     caution = f"the log on {node} is corrupt: its entries {replica.last_index + 1} to {replica.damaged_through} are deleted"
-    return order if caution in order.caution else order.warned(caution)
+    return order if caution in order.caution else order.warned(caution, f"the end of the corrupt log on {node}")
 
 
 def _is_halt_passed(copy: StoredCopy, reserves: Iterable[StoredCopy], found: ShardRecovery | None) -> bool:
@@ -513,9 +562,10 @@ def _is_halt_passed(copy: StoredCopy, reserves: Iterable[StoredCopy], found: Sha
 
 
 def _warned_of_outvoted(order: ShardRecovery, doubts: Iterable[DocumentEntry]) -> ShardRecovery:
-    documents = ", ".join(sorted({each.document for each in doubts}))
+    names = sorted({each.document for each in doubts})
+    documents = ", ".join(names)
     caution = f"{documents} may continue with a state that the majority has outvoted or undone: check with `moot doc inspect`"
-    return order.warned(caution) if documents else order
+    return order.warned(caution, *[f"the majority's state of {name}" for name in names]) if names else order
 
 
 def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None:
@@ -523,11 +573,12 @@ def _best_survivor(replicas: Mapping[NodeId, SurvivingReplica]) -> NodeId | None
     newest = _newest_configured(replicas)
     voters = () if newest is None else newest.voters
 
-    def merit(node: NodeId) -> tuple[Newness, LogIndex, bool, bool, bool, NodeId]:
+    def merit(node: NodeId) -> tuple[Newness, LogIndex, bool, int, bool, bool, NodeId]:
         replica = replicas[node]
         # An only voter that has lost its log still wins a tie with its learners.
         is_member = not replica.detached or (voters == (node,) and not replica.reserve)
-        return replica.newness, replica.extent.index, not replica.lacks_history, is_member, node in voters, node
+        outvoted = len(_outvoted(replica))
+        return replica.newness, replica.extent.index, not replica.lacks_history, -outvoted, is_member, node in voters, node
 
     def rank(nodes: Iterable[NodeId]) -> NodeId | None:
         return max(nodes, key=merit, default=None)

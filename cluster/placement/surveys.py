@@ -308,6 +308,7 @@ class Survey:
     other_copies: for each shard of which it has both a replica and a reserve, the worse of the two copies. The better one is in
     `replicas`.
     recorded_replica: the replica ID that the recovery at `recorded` assigned. 0 before release 0.4.
+    no_room: the reason why it rejects commands, if it is low on disk space.
     """
 
     node: NodeId
@@ -325,6 +326,7 @@ class Survey:
     agreed: tuple[Continuation, ...] = ()
     other_copies: tuple[SurvivingReplica, ...] = ()
     recorded_replica: int = 0
+    no_room: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,8 @@ cut              computes the newest consistent cut through the logs of all shar
 orphans          handles shards whose split is missing from the archive
 consistency      ends a restore at the consistent cut, and reports the omitted entries
 omissions        audits a finished plan for archived commands that it omits without saying so
-ownership        proves which hashes a timeline owned, for that audit
+coverage         audits a finished plan for ranges whose copy ends at a recovery
+ownership        proves which hashes a timeline owned, for those audits
 forks            matches recorded recoveries with archived timelines
 metadata         replays the system shard, and adapts the cluster metadata to a single node
 abandoned        finds the objects that an unsafe isolation has invalidated

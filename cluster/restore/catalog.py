@@ -209,6 +209,8 @@ class Catalog:
     mapped: list[ShardId] = field(default_factory=list)
     files_unarchived: int = 0
     """The number of files that replayed commands upload and that are not in the archive. Set when a plan is checked."""
+    base_lines: set[tuple[ShardId, int]] = field(default_factory=set)
+    """The shard and timeline of each listed base, even an unfinished or unreadable one."""
     disputed: set[str] = field(default_factory=set)
     """The log objects that disagree with another on a shard's entries. Their entries of other shards are still used."""
     after_gaps: set[str] = field(default_factory=set)
@@ -564,6 +566,7 @@ def _read_bases(archive: Archive, catalog: Catalog) -> None:
             catalog.problems[name] = f"{name} is not a valid name for an archive object"
         else:
             stored.setdefault(base, set()).add(name)
+    catalog.base_lines = {(base.shard, base.line) for base in stored}
     ends = {base.end: base for base, names in stored.items() if base.end in names}
     for name, end in archive.each(ends, lambda name, body: _complete(body, archive.cluster, ends[name], stored[ends[name]])):
         if isinstance(end, ArchiveDamaged):

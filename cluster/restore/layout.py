@@ -102,7 +102,9 @@ def choose_sources(
     if any(each.archived and each.archived.line and each.archived.shard != each.shard for each in orders):
         # A stale copy (`cluster.restore.overlaps`) must not replace a better one, even one that requires an earlier cut.
         living = [each for each in pasts if each.shard in starts]
-        earlier = [history for each in living for history, _ in ranges.histories(each.shard, None, earlier=True)]
+        earlier = [
+            history for each in living for history, _ in ranges.histories(each.shard, None, earlier=True, reshipped=False)
+        ]
         usable, known = Overlaps(living), Overlaps(earlier)
         orders = [dataclasses.replace(each, archived=usable.nearest_source(each)) for each in orders]
         orders = [
@@ -238,7 +240,7 @@ def _without_gap(
     """
     line = catalog.lines.get((shard, newest.lineage.line))
     logged = max([each.last for each in line.segments], default=0) if line is not None else newest.last
-    for history, past in ranges.histories(shard, newest, earlier=logged < newest.last):
+    for history, past in ranges.histories(shard, newest, earlier=logged < newest.last, reshipped=False):
         if past is newest or (past.lineage == newest.lineage and logged <= past.last < newest.last):
             yield history, past
 

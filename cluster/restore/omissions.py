@@ -23,6 +23,7 @@ from cluster.raft.lineage import Lineage
 from cluster.restore.abandoned import is_same_entry
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.consistency import Ending, LeftOut, commands_of, newest_restored_ms, restored_ms_at
+from cluster.restore.coverage import stale_ends
 from cluster.restore.layout import Layout
 from cluster.restore.line_order import abandoned_until_ms
 from cluster.restore.ownership import ProvenRanges
@@ -50,9 +51,9 @@ def audited(archive: Archive, catalog: Catalog, ending: Ending, metadata: Cluste
 def early_ends(archive: Archive, catalog: Catalog, ending: Ending, metadata: ClusterMetadata) -> dict[ShardId, int]:
     """Return the shards that end before a gap, each with the time up to which it is complete. Raises ArchiveDamaged.
 
-    A shard ends early if the plan has cut it, if it is restored from an ancestor's state before its split, or if the target
-    time falls between its archived log and a later base, which does not show when its commands ran. If the consistent cut
-    undoes such a shard, the shard that takes over its range is included too.
+    A shard ends early if the plan has cut it, if it is restored from an ancestor's state before its split, if part of its range
+    may be stale, or if the target time falls between its archived log and a later base, which does not show when its commands
+    ran. If the consistent cut undoes such a shard, the shard that takes over its range is included too.
     """
     latest, layout, ends = ending.latest, ending.layout, dict(catalog.before_gaps)  # so far, the times are upper bounds
 
@@ -62,6 +63,9 @@ def early_ends(archive: Archive, catalog: Catalog, ending: Ending, metadata: Clu
     inheritors = {shard for shard, source in latest.sources.items() if source.shard != shard}
     for shard in sorted(inheritors | (ends.keys() & latest.pasts.keys())):
         lower(shard, newest_restored_ms(archive, latest.pasts[shard]))
+    assert metadata.shard_map is not None, "the layout is derived from it"
+    for shard, end_ms in stale_ends(archive, catalog, latest, metadata.shard_map):
+        lower(shard, end_ms)
     audit = _Audit(archive, catalog, latest, metadata)
     for base in [base for line in catalog.lines.values() for base in line.bases if base.end.now_ms > catalog.at_ms]:
         for shard, end_ms in audit.short_of(base):

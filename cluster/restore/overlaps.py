@@ -48,9 +48,14 @@ class Overlaps:
         return max(nearer, key=lambda each: (each.start, each.recency), default=order.archived)
 
 
-def successors_of(archive: Archive, pasts: Mapping[ArchivedHistory, RestoreSource]) -> dict[ArchivedHistory, ArchivedHistory]:
-    """Return, for each history that another shard has taken over, the newest one that did. Raises ArchiveDamaged."""
-    overlaps = Overlaps(pasts)
+def successors_of(
+    archive: Archive, pasts: Mapping[ArchivedHistory, RestoreSource], surviving: Iterable[ArchivedHistory]
+) -> dict[ArchivedHistory, ArchivedHistory]:
+    """Return, for each history that another shard has taken over, the newest one that did. Raises ArchiveDamaged.
+
+    surviving: the histories of the surviving replicas, whose shards may have no source in the archive.
+    """
+    overlaps = Overlaps([*pasts, *surviving])
     return {
         other: history
         for history in sorted(pasts, key=lambda each: each.recency)
@@ -63,6 +68,11 @@ def supersedes(past: RestoreSource, other: RestoreSource | None) -> bool:
     """Whether a source's base proves that it owned its range in a later timeline than `other`, or than timeline 0 if None."""
     based = past.lineage.until(past.point - 1)
     return bool(based.lines) and (other is None or other.lineage.line < based.line)  # counted timelines are not comparable
+
+
+def may_have_survived(line: int, past: RestoreSource) -> bool:
+    """Whether a child in this timeline may have survived a recovery that a source replays. Such a child keeps its timeline."""
+    return past.lineage.until(past.point - 1).line <= line < past.lineage.line
 
 
 def has_taken_over(archive: Archive, past: RestoreSource, other: ArchivedHistory) -> bool:

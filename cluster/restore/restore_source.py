@@ -333,6 +333,15 @@ def earlier_pasts(lines: LogLineages, divisions: Divisions, shard: ShardId) -> I
             yield _past(lines, divisions, shard, lineage, until, math.inf, None)
 
 
+def reshipped_pasts(lines: LogLineages, divisions: Divisions, shard: ShardId) -> Iterator[RestoreSource]:
+    """Yield a shard's restore sources that end just before a fork, with entries that a later timeline has shipped."""
+    for line in lines.of(shard).values():
+        for last in [LogIndex(fork - 1) for fork in line.lineage.forks]:
+            if line.chain(last):
+                with suppress(ArchiveDamaged):
+                    yield _past(lines, divisions, shard, line.lineage, last, math.inf, None)
+
+
 def complete_pasts(
     lines: LogLineages, divisions: Divisions, cuts: Cuts, at_ms: float
 ) -> Iterator[tuple[ShardId, RestoreSource]]:

@@ -12,7 +12,16 @@ from dataclasses import replace
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, ShardId, Term
 from cluster.placement.surveys import ArchivedHistory, DocumentEntry, LoggedSplit, UnsafeIsolation
 from cluster.restore.catalog import Catalog
-from cluster.restore.restore_source import Cuts, Division, LogSegment, RestoreSource, complete_pasts, earlier_pasts, origins
+from cluster.restore.restore_source import (
+    Cuts,
+    Division,
+    LogSegment,
+    RestoreSource,
+    complete_pasts,
+    earlier_pasts,
+    origins,
+    reshipped_pasts,
+)
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 
 NEVER = LogIndex(1 << 62)
@@ -92,9 +101,12 @@ class ArchivedRanges:
         return tuple(found)
 
     def histories(
-        self, shard: ShardId, newest: RestoreSource | None, *, earlier: bool
+        self, shard: ShardId, newest: RestoreSource | None, *, earlier: bool, reshipped: bool = True
     ) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
-        """Yield a shard's complete histories, the newest first. `earlier` includes those that end before the newest."""
+        """Yield a shard's complete histories, the newest first. `earlier` includes those that end before the newest.
+
+        reshipped: whether `earlier` includes `reshipped_pasts`, which have the ranges that the shard gave up in a recovery.
+        """
         pasts = [] if newest is None else [newest]
         pasts += earlier_pasts(self._catalog.lines, self._catalog.divisions, shard) if earlier else ()
         seen = set()
@@ -103,6 +115,12 @@ class ArchivedRanges:
             if history is not None and history not in seen:
                 seen.add(history)
                 yield history, past
+        for past in reshipped_pasts(self._catalog.lines, self._catalog.divisions, shard) if earlier and reshipped else ():
+            history = self.history(shard, past)
+            if history is not None and not any(_includes(each, history) for each in seen):
+                seen.add(history)
+                # The time of the last segment may be that of a command after the fork.
+                yield replace(history, time_ms=past._replace(entries=past.entries[:-1]).time_ms), past
 
     def complete(self, cuts: Cuts) -> Iterator[tuple[ArchivedHistory, RestoreSource]]:
         """Yield the complete sources of all shards within the cuts. An ID can have different ranges in different timelines."""
@@ -113,6 +131,10 @@ class ArchivedRanges:
                 start = past.base.end.start
             if shard != SYSTEM_SHARD and (history := self.history(shard, past, start)) is not None:
                 yield history, past
+
+
+def _includes(history: ArchivedHistory, other: ArchivedHistory) -> bool:
+    return history.line == other.line and history.last_index >= other.last_index and history.end >= other.end
 
 
 def _newest_ranges(catalog: Catalog, known: Mapping[ShardId, Interval]) -> dict[ShardId, Interval]:

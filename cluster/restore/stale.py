@@ -15,7 +15,7 @@ from dataclasses import replace
 from functools import cached_property
 
 from cluster.ids import LogIndex
-from cluster.placement.surveys import ArchivedHistory
+from cluster.placement.surveys import ArchivedHistory, LoggedSplit
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.overlaps import has_taken_over
 from cluster.restore.ownership import ProvenRanges
@@ -50,17 +50,22 @@ class StaleCopies:
     def extension(self, history: ArchivedHistory, past: RestoreSource, start: int, end: int) -> Source | None:
         """Return a source for the range of a descendant that adds the entries which only a later timeline has shipped, if any.
 
-        It ends before the fork, because later entries would make a stale copy appear recent.
+        It ends at `last_owned`, because later entries would make a stale copy appear recent. Raises ArchiveDamaged.
         """
         if start == history.start:
             return None
-        found = [
-            inherited
-            for other, later in self._newest_first
-            if (other.shard, other.start) == (history.shard, history.start) and end <= other.end
-            if (inherited := _inherited(later, past)) is not None
-        ]
-        longest = max(found, key=lambda each: each.last, default=None)
+        own = [each for each in self._newest_first if (each[0].shard, each[0].start) == (history.shard, history.start)]
+        found = []
+        for other, later in own:
+            if end > other.end or later.last <= past.last or later.lineage.until(past.last) != past.lineage:
+                continue
+            forks = later.lineage.forks[len(past.lineage.forks) :]
+            last = LogIndex(forks[0] - 1) if forks else later.last
+            if forks and own[0][1].lineage.includes(*later.place):  # otherwise a recovery has abandoned those entries
+                last = max(last, last_owned(self._archive, other, later, start))
+            if last > past.last and (prefix := _prefix(later, last)) is not None:
+                found.append(prefix)
+        longest = max(found, key=lambda each: each.place, default=None)
         if longest is None or (extended := self._ranges.history(history.shard, longest, history.start)) is None:
             return None
         return extended, longest
@@ -85,11 +90,23 @@ class StaleCopies:
         )
 
 
-def _inherited(later: RestoreSource, past: RestoreSource) -> RestoreSource | None:
-    """Return the prefix of `later` in the timeline of `past`, or None unless that is a complete and longer source."""
-    forks = later.lineage.forks[len(past.lineage.forks) :]
-    last = LogIndex(forks[0] - 1) if forks else later.last
-    if last <= past.last or later.lineage.until(last) != past.lineage or (later.base and later.base.end.through > last):
+def last_owned(
+    archive: Archive, history: ArchivedHistory, past: RestoreSource, at: int, splits: Iterable[LoggedSplit] = ()
+) -> LogIndex:
+    """Return the index up to which a source proves that its shard owned a hash. Raises ArchiveDamaged.
+
+    Any recovery after the base may have dropped the hash, unless a later command or one of `splits` shows otherwise.
+    """
+    proven = max([past.point, *[each.index for each in splits if each.at > at]])
+    for fork in [each for each in past.lineage.forks if proven < each <= past.last]:
+        if not has_taken_over(archive, past, replace(history, start=at, line=past.lineage.until(fork - 1).line)):
+            return LogIndex(fork - 1)
+    return past.last
+
+
+def _prefix(past: RestoreSource, last: LogIndex) -> RestoreSource | None:
+    """Return a source up to an index, or None if its base has later entries."""
+    if past.base is not None and past.base.end.through > last:
         return None
-    entries = [each._replace(last=min(each.last, last)) for each in later.entries if each.first <= last]
-    return RestoreSource(later.base, entries, past.lineage, last)
+    entries = [each._replace(last=min(each.last, last)) for each in past.entries if each.first <= last]
+    return RestoreSource(past.base, entries, past.lineage.until(last), last)

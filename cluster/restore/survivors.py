@@ -25,10 +25,10 @@ from cluster.restore.fallback import fall_back
 from cluster.restore.line_order import abandoned_until_ms
 from cluster.restore.overlaps import Overlaps, has_taken_over, successors_of
 from cluster.restore.provenance import Provenance
-from cluster.restore.restore_source import Base, LogSegment, RestoreSource, entries_after
+from cluster.restore.restore_source import Base, LogSegment, RestoreSource
 from cluster.restore.sources import NEVER, ArchivedRanges
-from cluster.restore.stale import StaleCopies
-from cluster.restore.unreadable import Unreadable, hiding_objects
+from cluster.restore.stale import StaleCopies, last_owned
+from cluster.restore.unreadable import Unreadable, hiding_objects, later_bases
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, Isolation, decode_entry
 from cluster.shardmap.hashing import HASH_SPACE, Interval, key_hash
 from cluster.storage.keys import document_of
@@ -45,7 +45,7 @@ class ArchiveSource:
     The constructor reads the archive's catalog, and raises ArchiveDamaged if an object changes while it is being read.
 
     starts: the first hash of each shard that the survivors know.
-    replicas: the surviving replicas. They reveal a stale range even if the archive has nothing of their shards.
+    replicas: all copies on the survivors. They reveal a stale range even if the archive has nothing of their shards.
     histories: the candidates to recover from. They are the newest entries of every timeline, and every usable base together
     with the entries after it.
     problems, highest_line: see `Catalog`.
@@ -103,7 +103,7 @@ class ArchiveSource:
             stale.narrowed(overlaps.without_stale_range(archive, history, past), past, self._starts): past
             for history, past in pasts.items()
         }
-        self._successors = successors_of(archive, self._pasts)
+        self._successors = successors_of(archive, self._pasts, self._surviving)
         self.histories += [each for each in self._pasts if not self._is_replaced(each)]
 
     def _is_replaced(self, history: ArchivedHistory) -> bool:
@@ -121,7 +121,8 @@ class ArchiveSource:
         known = self._known.union(each.shard for each in self.histories)
         ends = {each.shard: (each.line, each.last_index) for each in sorted(self.histories, key=lambda each: each.recency)}
         for order in plan.shards if self.problems else ():
-            hiding = list(hiding_objects(self._catalog, order.shard, order.kept, known))
+            past = self._pasts[order.archived] if order.origin is Origin.ARCHIVE and order.archived else None
+            hiding = [*hiding_objects(self._catalog, order.shard, order.kept, known, past), *self._bases_of_ancestors(order)]
             has = order.extent.line, order.extent.index
             if order.origin is not Origin.PARENT and has < ends.get(order.shard, has):
                 later = f"has entries of shard {order.shard} up to {ends[order.shard][1]}"
@@ -132,6 +133,14 @@ class ArchiveSource:
             name = min(hiding or self.problems)
             last = order.extent.index if order.halted_at else order.kept[1]
             yield Unreadable(name, f"the archive {later}, and only those up to {last} can be used: {self.problems[name]}")
+
+    def _bases_of_ancestors(self, order: ShardRecovery) -> Iterator[str]:
+        """Yield the unreadable bases that may have a newer copy of a range whose source ends before its split."""
+        splits = order.splits + (() if order.archived is None else order.archived.splits)
+        first = max([order.log_start, *[each.at for each in splits if each.at <= order.start]])
+        if first < order.start:
+            ancestors = {shard for shard, (start, _) in self._ranges.newest.items() if first <= start < order.start}
+            yield from later_bases(self._catalog, ancestors - {SYSTEM_SHARD}, self._with_stale_end(order).kept)
 
     def name_unplaced(self, plan: RecoveryPlan) -> RecoveryPlan:
         """Return the plan with a warning about each archived shard that has entries but no known hash range.
@@ -152,12 +161,43 @@ class ArchiveSource:
                     each.abandoning(shard, caution) if each.end and self._proven_line(each) <= number else each
                     for each in shards
                 ]
-        successors = {history.shard: successor for history, successor in self._successors.items()}
-        for place, order in enumerate(shards):
-            if (later := successors.get(order.shard)) is not None and order.kept[0] < later.line:
+        return replace(plan, shards=tuple(map(self._with_stale_end, self._name_heirs(self._name_takeovers(shards)))))
+
+    def _name_takeovers(self, orders: Iterable[ShardRecovery]) -> Iterable[ShardRecovery]:
+        """Warn of each shard that continues although an earlier recovery gave its range to another.
+
+        If that shard has a quorum, the warning goes to the other shard, which is recovered without the range.
+        """
+        planned = {each.shard: each for each in orders}
+        lines = dict(sorted((each.shard, each.line) for each in self._surviving if each.last_index))
+        by_age = sorted(self._successors.items(), key=lambda each: each[1].recency)
+        for shard, later in {history.shard: successor for history, successor in by_age}.items():
+            order, heir = planned.get(shard), planned.get(later.shard)
+            if order is not None and order.kept[0] < later.line:
                 caution = f"an earlier recovery gave this range to shard {later.shard}: {_LOST_SINCE}"
-                shards[place] = order.abandoning(later.shard, caution)
-        return replace(plan, shards=tuple(map(self._with_stale_end, shards)))
+                planned[shard] = order.abandoning(later.shard, caution)
+            elif order is None and heir is not None and lines.get(shard, math.inf) < later.line == heir.kept[0]:
+                caution = f"an earlier recovery gave it the range that shard {shard} keeps: in that range, {_LOST_SINCE}"
+                planned[heir.shard] = heir.abandoning(later.shard, caution)
+        return planned.values()
+
+    def _name_heirs(self, orders: Iterable[ShardRecovery]) -> Iterable[ShardRecovery]:
+        """Warn of each archived shard that no survivor knows, and whose range stays with an older shard outside the plan.
+
+        The planner checks only the planned ranges. The warning goes to the nearest of them to the left, the likely parent.
+        """
+        planned = {each.shard: each for each in orders}
+        ranged = sorted([each for each in planned.values() if each.end], key=lambda each: each.start, reverse=True)
+        by_age = sorted(self._surviving, key=lambda each: (each.line, -each.end))
+        keepers = {each.shard: each for each in by_age if each.last_index and each.shard not in planned}
+        unknown = [each for each in self.histories if each.shard not in self._known and each.shard not in planned]
+        for heir in {each.shard: each for each in sorted(unknown, key=lambda each: each.recency)}.values():
+            parent = next((each.shard for each in ranged if each.start <= heir.start), None)
+            for keeper in keepers.values():
+                if parent is not None and keeper.line < heir.line and keeper.start < heir.end and heir.start < keeper.end:
+                    has = f"the archive has later entries of shard {heir.shard} in the range that shard {keeper.shard} keeps"
+                    planned[parent] = planned[parent].abandoning(heir.shard, f"{has}: they are lost")
+        return planned.values()
 
     def _with_stale_end(self, order: ShardRecovery) -> ShardRecovery:
         """Record where an ancestor's copy of a range ends, if nothing shows that it has owned the range since a recovery."""
@@ -165,13 +205,10 @@ class ArchiveSource:
         if order.origin is not Origin.ARCHIVE or source is None or source.start == order.start:
             return order
         past = self._pasts[source]
-        for fork in [each for each in past.lineage.forks if past.point < each <= past.last]:
-            before = replace(source, start=order.start, line=past.lineage.until(fork - 1).line)
-            splits = self._ranges.splits_in(entries_after(past.entries, fork))
-            if not any(each.at > order.start for each in splits) and not has_taken_over(self.archive, past, before):
-                last = LogIndex(fork - 1)
-                return replace(order, stale_end=StaleEnd(before.line, last, restored_ms_at(self.archive, past, last)))
-        return order
+        last = last_owned(self.archive, source, past, order.start, self._ranges.splits_in(past.entries))
+        if last == past.last:
+            return order
+        return replace(order, stale_end=StaleEnd(past.lineage.until(last).line, last, restored_ms_at(self.archive, past, last)))
 
     def _name_unknown_children(self, order: ShardRecovery) -> ShardRecovery:
         """Warn of the shards that no survivor knows, and of whose ranges the source may have only a stale copy."""

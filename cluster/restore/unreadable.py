@@ -13,6 +13,7 @@ from cluster.archive.names import BaseName, LogName, parse_base_name, parse_log_
 from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.restore.catalog import Catalog
 from cluster.restore.log_dates import is_clearly_later
+from cluster.restore.overlaps import may_have_survived
 from cluster.restore.restore_source import LogLineage, RestoreSource
 
 
@@ -26,16 +27,31 @@ class Unreadable(NamedTuple):
     reason: str
 
 
-def hiding_objects(catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex], known: Container[ShardId]) -> Iterator[str]:
+def hiding_objects(
+    catalog: Catalog, shard: ShardId, kept: tuple[int, LogIndex], known: Container[ShardId], past: RestoreSource | None = None
+) -> Iterator[str]:
     """Yield the unreadable objects that may contain later entries of a shard than the plan keeps.
 
     kept: the timeline and index of the last entry that the plan keeps.
     known: the shards that the plan knows. Any other shard may have been split off this one.
+    past: the source, if the shard is loaded from the archive alone.
     """
     if not catalog.problems:
         return
     lines = [line for number, line in catalog.lines.of(shard).items() if number >= kept[0]]
     yield from _beyond(catalog, shard, lines, kept, known)
+    if shard != SYSTEM_SHARD and past is not None:
+        is_own = any(each.shard == shard for each in past.entries)
+        for other, name in _bases_of_survivors(catalog, [past]):
+            if other not in known or (other == shard and not is_own):
+                yield name
+
+
+def later_bases(catalog: Catalog, shards: Container[ShardId], kept: tuple[int, LogIndex]) -> Iterator[str]:
+    """Yield the unreadable bases of these shards that follow a timeline and index."""
+    for name in catalog.problems:
+        if (base := parse_base_name(name)) and base.shard in shards and (base.line, base.point) > kept:
+            yield name
 
 
 def _beyond(
@@ -96,19 +112,18 @@ def hidden_from_restore(catalog: Catalog, pasts: Mapping[ShardId, RestoreSource]
         if names:
             hidden[shard] = names[0]
     restored = [pasts[shard] for shard in catalog.mapped if shard != SYSTEM_SHARD]
-    for name in sorted(catalog.problems):
-        base = parse_base_name(name)
-        if base and base.shard not in catalog.mapped and any(_may_have_survived(base, past) for past in restored):
-            hidden.setdefault(base.shard, name)
+    for shard, name in _bases_of_survivors(catalog, restored):
+        if shard not in catalog.mapped:
+            hidden.setdefault(shard, name)
     return hidden
 
 
-def _may_have_survived(base: BaseName, past: RestoreSource) -> bool:
-    """Whether a base may belong to a child that survived a recovery which a source replays.
-
-    Such a child stays in the earlier timeline, and the source's copy of its range is stale (`cluster.restore.overlaps`).
-    """
-    return past.lineage.until(past.point - 1).line <= base.line < past.lineage.line
+def _bases_of_survivors(catalog: Catalog, pasts: Sequence[RestoreSource]) -> Iterator[tuple[ShardId, str]]:
+    """Yield the unreadable bases, each with its shard, that may be newer than these sources despite an earlier timeline."""
+    for name in sorted(catalog.problems):
+        base = parse_base_name(name)
+        if base and base.shard != SYSTEM_SHARD and any(may_have_survived(base.line, past) for past in pasts):
+            yield base.shard, name
 
 
 def _begun_later(lines: Mapping[int, LogLineage], at_ms: float) -> dict[int, LogLineage]:

@@ -12,7 +12,7 @@ from msgspec import Struct
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId
 
 RECOVERIES_KEPT_MAX = 100
-"""The maximum number of recoveries kept. The oldest are dropped first."""
+"""The maximum number of recoveries kept. The oldest are dropped first, except for the last one of the system shard."""
 
 
 class RecoveredShard(Struct, frozen=True, array_like=True, gc=False):

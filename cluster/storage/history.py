@@ -263,16 +263,27 @@ class HistoryStore:
         prefix = keys.history_space(self._shard, space)
         batch.delete_range(_HISTORY, prefix, keys.after_prefix(prefix))
 
-    def delete_except(self, batch: Batch, keeps: Callable[[DocumentId], bool]) -> None:
-        """Delete all histories except the stored ones that `keeps` selects. Reads one key of each. Raises StorageDamaged."""
-        start = shard = keys.history_shard(self._shard)
-        document: DocumentId | None = None
-        while (document := self.next_document(document)) is not None:
-            if keeps(document):
-                prefix = keys.history_document(self._shard, document)
+    def delete_except(
+        self, batch: Batch, keeps: Callable[[DocumentId], bool], after: DocumentId | None, limit: int
+    ) -> DocumentId | None:
+        """Delete the next `limit` histories in name order, except the stored ones that `keeps` selects. Reads one key of each.
+
+        Returns the `after` of the next call, or None at the end. Raises StorageDamaged.
+        """
+        shard = keys.history_shard(self._shard)
+        start = end = shard if after is None else keys.after_prefix(keys.history_document(self._shard, after))
+        for _ in range(limit):
+            if (after := self.next_document(after)) is None:
+                end = shard + b"\xff"
+                break
+            prefix = keys.history_document(self._shard, after)
+            end = keys.after_prefix(prefix)
+            if keeps(after):
                 batch.delete_range(_HISTORY, start, prefix)
-                start = keys.after_prefix(prefix)
-        batch.delete_range(_HISTORY, start, shard + b"\xff")
+                start = end
+        if start < end:
+            batch.delete_range(_HISTORY, start, end)
+        return after
 
     def _one(self, start: bytes, end: bytes, *, reverse: bool = False) -> StoredCommands | None:
         for key, value in self._engine.scan(_HISTORY, start, end, limit=1, reverse=reverse):

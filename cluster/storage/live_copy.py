@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import os
 import shutil
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from cluster.durable_files import replace_file, replacing
+from cluster.durable_files import FULL, replace_file, replacing
 from cluster.storage.wal_recovery import walk_log
 
 ATTEMPTS: Final = 3
@@ -24,12 +24,17 @@ def copy_live(source: Path, target: Path) -> bool:
     """Durably copy a database to a new directory.
 
     Returns False, and leaves no copy, if a write-ahead log is corrupt, the tables keep changing, or a file operation fails.
+    Raises OSError if the disk is full, because falling back to a flush would then make the database reject writes.
     """
     for _ in range(ATTEMPTS):
         target.mkdir()
-        with suppress(OSError):
+        try:
             if _copy_files(source, target) and all(map(_is_intact, target.glob("*.log"))):
                 return True
+        except OSError as error:
+            if error.errno in FULL:
+                shutil.rmtree(target)
+                raise
         shutil.rmtree(target)
     return False
 

@@ -5048,6 +5048,7 @@ class ListHaltedResponse(_message.Message):
 
     HALTED_FIELD_NUMBER: _builtins.int
     FROZEN_FIELD_NUMBER: _builtins.int
+    LOGS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def halted(self) -> _containers.RepeatedCompositeFieldContainer[Global___Halted]:
         """The halted replicas, parked documents and lagging followers."""
@@ -5058,19 +5059,76 @@ class ListHaltedResponse(_message.Message):
         commands were repeatedly aborted or one of their commands was isolated.
         """
 
+    @_builtins.property
+    def logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaLog]:
+        """The logs of this node's replicas that are halted, know no leader, or have no entry of their current term. Empty before
+        release 0.4.
+        """
+
     def __init__(
         self,
         *,
         halted: _abc.Iterable[Global___Halted] | None = ...,
         frozen: _abc.Iterable[_documents_pb2.Document] | None = ...,
+        logs: _abc.Iterable[Global___ReplicaLog] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["frozen", b"frozen", "halted", b"halted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["frozen", b"frozen", "halted", b"halted", "logs", b"logs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ListHaltedResponse: _TypeAlias = ListHaltedResponse  # noqa: Y015
+
+@_typing.final
+class ReplicaLog(_message.Message):
+    """The bounds of a replica's Raft log, which show whether another replica can catch up from it without a snapshot."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    SNAPSHOT_TERM_FIELD_NUMBER: _builtins.int
+    SNAPSHOT_INDEX_FIELD_NUMBER: _builtins.int
+    LAST_TERM_FIELD_NUMBER: _builtins.int
+    LAST_INDEX_FIELD_NUMBER: _builtins.int
+    VOTERS_FIELD_NUMBER: _builtins.int
+    OUTGOING_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The shard ID."""
+    snapshot_term: _builtins.int
+    """The term of the last entry that was truncated."""
+    snapshot_index: _builtins.int
+    """The index of that entry."""
+    last_term: _builtins.int
+    """The term of the last entry in the log."""
+    last_index: _builtins.int
+    """The index of that entry."""
+    @_builtins.property
+    def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The voters in the latest configuration in the log."""
+
+    @_builtins.property
+    def outgoing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The old voters, if that configuration is joint."""
+
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        snapshot_term: _builtins.int = ...,
+        snapshot_index: _builtins.int = ...,
+        last_term: _builtins.int = ...,
+        last_index: _builtins.int = ...,
+        voters: _abc.Iterable[_builtins.str] | None = ...,
+        outgoing: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["last_index", b"last_index", "last_term", b"last_term", "outgoing", b"outgoing", "shard_id", b"shard_id", "snapshot_index", b"snapshot_index", "snapshot_term", b"snapshot_term", "voters", b"voters"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplicaLog: _TypeAlias = ReplicaLog  # noqa: Y015
 
 @_typing.final
 class Halted(_message.Message):
@@ -6096,6 +6154,7 @@ class SurveyReplicasResponse(_message.Message):
     AGREED_FIELD_NUMBER: _builtins.int
     OTHER_COPIES_FIELD_NUMBER: _builtins.int
     RECORDED_REPLICA_ID_FIELD_NUMBER: _builtins.int
+    NO_ROOM_FIELD_NUMBER: _builtins.int
     node_id: _builtins.str
     """The node that served the request."""
     shard_map_version: _builtins.int
@@ -6108,6 +6167,8 @@ class SurveyReplicasResponse(_message.Message):
     """The replica ID that the recovery at `recorded` assigned. It distinguishes recoveries at the same index.
     0 before release 0.4.
     """
+    no_room: _builtins.str
+    """If the node rejects commands because it is low on disk space, a description of that. Empty before release 0.4."""
     @_builtins.property
     def heard(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes in the request's `lost` that this node considers alive."""
@@ -6184,10 +6245,11 @@ class SurveyReplicasResponse(_message.Message):
         agreed: _abc.Iterable[Global___Continuation] | None = ...,
         other_copies: _abc.Iterable[Global___SurvivingReplica] | None = ...,
         recorded_replica_id: _builtins.int = ...,
+        no_room: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ceilings", b"ceilings", "evidence", b"evidence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "node_id", b"node_id", "other_copies", b"other_copies", "peers", b"peers", "recorded", b"recorded", "recorded_replica_id", b"recorded_replica_id", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agreed", b"agreed", "barred", b"barred", "ceilings", b"ceilings", "codes", b"codes", "evidence", b"evidence", "heard", b"heard", "known", b"known", "no_room", b"no_room", "node_id", b"node_id", "other_copies", b"other_copies", "peers", b"peers", "recorded", b"recorded", "recorded_replica_id", b"recorded_replica_id", "removed", b"removed", "replicas", b"replicas", "shard_map_version", b"shard_map_version", "shards", b"shards", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

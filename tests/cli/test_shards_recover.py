@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from cluster.cli.archive_place import ArchivePlace
 from cluster.cli.shards_recover import _archive_of
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.local.local_cluster import LocalCluster
-from tests.cli.scripted import ScriptedNode
+from tests.cli.scripted import ScriptedNode, scripted, typed
 from tests.cli.terminal import called
 
 RECOVER = ("shards", "recover", "--unsafe", "--lost", "n2", "--reason", "its disk burnt", "--json")
@@ -111,6 +112,20 @@ async def test_a_newer_copy_that_cannot_be_used_must_be_given_up(
     assert "n1 has entries up to 9" in done.out + done.err
 
 
+@pytest.mark.parametrize("flags", [(), ("--retry-halted",)])
+async def test_a_halted_reserve_of_shard_0_is_recovered_only_on_request(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...]
+) -> None:
+    carried_out = []
+    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: carried_out.append(plan) or plan)
+    reserve = {"shard_id": 0, "voters": ["n1", "n2"], "last_index": 3, "halted_at": 2, "unwell": "halted", "stopped": True}
+    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
+    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", "n2"], "replicas": [reserve]}]
+    done = await asyncio.to_thread(called, *RECOVER, *flags, "--address", node.address, cwd=tmp_path)
+    assert (done.code, len(carried_out)) == ((Exit.DONE, 1) if flags else (Exit.REFUSED, 0)), done.err
+    assert "only after the lost nodes are fenced" in done.err
+
+
 async def test_with_json_an_interrupted_recovery_has_shown_its_warnings(
     node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,3 +146,53 @@ def test_an_archive_of_other_clusters_is_no_help(tmp_path: Path) -> None:
     (tmp_path / ("0" * 32)).mkdir()
     with pytest.raises(WrongUsage, match="no archive of this cluster"):
         _archive_of(ArchivePlace(str(tmp_path), False, ""), lambda: None, "1" * 32)
+
+
+@pytest.fixture
+async def pair(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[ScriptedNode]]:
+    """Two survivors of a shard without a quorum. A plan that passes the CLI's checks succeeds without being executed."""
+    monkeypatch.setattr(shards_recover, "_carry_out", lambda work, plan, reason: plan)
+    async with scripted("n1", "n3") as nodes:
+        for each in nodes:
+            replica = {"shard_id": 1, "voters": ["n1", "n2"], "last_index": 3}
+            each.answers["GetStatus"] = [{"node_id": each.name, "version": "0.3.0", "cluster_id": "ours"}]
+            each.answers["SurveyReplicas"] = [{"node_id": each.name, "known": ["n2"], "replicas": [replica]}]
+        yield nodes
+
+
+@pytest.mark.parametrize(
+    ("late", "flags", "code"),
+    [
+        ({"last_index": 9}, (), Exit.REFUSED),
+        ({"last_index": 9}, ("--give-up",), Exit.DONE),
+        ({"damaged_through": 9}, (), Exit.REFUSED),
+        ({}, (), Exit.DONE),
+    ],
+)
+async def test_a_newer_copy_of_a_recovered_shard_must_be_given_up(
+    pair: list[ScriptedNode], tmp_path: Path, late: dict[str, int], flags: tuple[str, ...], code: Exit
+) -> None:
+    first, second = (each.answers["SurveyReplicas"][0] for each in pair)
+    first |= {"barred": ["n2"], "agreed": [{"shard_id": 1, "last_index": 3}]}
+    first["replicas"][0] |= {"voters": ["n1"], "line": 1}
+    second["replicas"][0] |= late
+    done = await typed(pair[0], tmp_path, *RECOVER, *flags)
+    assert (done.code, "shard 1 is already recovered, but n3" in done.out + done.err) == (code, bool(late)), done.err
+
+
+async def test_the_archive_is_suggested_if_any_survivor_has_one(pair: list[ScriptedNode], tmp_path: Path) -> None:
+    pair[1].answers["GetStatus"][0]["archive"] = {"lag_ms": 1}
+    assert "--archive STORE" in (await typed(pair[0], tmp_path, *RECOVER)).err
+
+
+async def test_a_node_of_another_cluster_is_no_survivor(pair: list[ScriptedNode], tmp_path: Path) -> None:
+    pair[1].answers["GetStatus"][0]["cluster_id"] = "theirs"
+    done = await typed(pair[0], tmp_path, *RECOVER)
+    assert done.code != Exit.DONE
+    assert "different clusters" in done.json["error"]["message"]
+
+
+async def test_a_report_under_another_name_is_ignored(pair: list[ScriptedNode], tmp_path: Path) -> None:
+    other = pair[1].answers["SurveyReplicas"][0]
+    other["node_id"], other["replicas"][0]["last_index"] = "n1", 9
+    assert (await typed(pair[0], tmp_path, *RECOVER)).json["shards"][0]["kept_index"] == 3

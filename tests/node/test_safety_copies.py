@@ -103,6 +103,19 @@ def test_a_checkpoint_is_complete_despite_a_concurrent_flush(tmp_path: Path, mon
     assert values_in(tmp_path / "copy") == {b"before"}
 
 
+def test_a_copy_that_fills_the_disk_does_not_flush_the_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "full")
+
+    with closing(RocksEngine.open(tmp_path / "store")) as engine:
+        put(engine, b"before")
+        tables = set(tmp_path.rglob("*.sst"))
+        monkeypatch.setattr(shutil, "copyfileobj", fail)
+        with pytest.raises(OSError, match="full"):
+            engine.checkpoint(tmp_path / "copy")
+        assert set(tmp_path.rglob("*.sst")) == tables
+
+
 def test_a_store_that_has_run_out_of_space_refuses_a_checkpoint(tmp_path: Path) -> None:
     with closing(RocksEngine.open(tmp_path / "store")) as engine:
         engine._overflow = StorageFull("the disk is full")

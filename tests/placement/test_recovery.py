@@ -11,11 +11,28 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import InvalidRequest, NothingSurvives, QuorumStands, StaleConfiguration
+from cluster.errors import (
+    ApplyHalted,
+    InvalidRequest,
+    NodeAlive,
+    NothingSurvives,
+    QuorumStands,
+    StaleConfiguration,
+    StorageFull,
+)
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import NOWHERE, ArchivedHistory, Ceilings, LoggedSplit, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import (
+    NOWHERE,
+    ArchivedHistory,
+    Ceilings,
+    DocumentEntry,
+    LoggedSplit,
+    ShardStart,
+    Survey,
+    SurvivingReplica,
+)
 from cluster.shardmap.hashing import HASH_SPACE
 from tests.seeds import first_seed
 
@@ -127,7 +144,7 @@ def test_a_refusal_names_a_node_whose_loss_permits_a_plan() -> None:
     for seed in range(first_seed(), first_seed() + HISTORIES // 4):
         given_up = set()
         while isinstance(made := disaster(seed, given_up), NothingSurvives):
-            node, lost = re.search(r"give it up, stop (\w+) and run: moot shards recover --lost (\S+)$", made.message).groups()
+            node, lost = re.search(r"give it up, stop (\w+) and run: moot shards recover --lost (\S+) ", made.message).groups()
             assert set(lost.split(",")) == {*LOST, node}, seed
             assert node not in given_up, seed
             given_up.add(node)
@@ -287,3 +304,65 @@ def test_nodes_that_joined_after_a_recovery_never_reuse_its_shard_ids(second_is_
     second = recover(("a", "b"), (), LOST, first)
     recorded = ((*LOST, "a", "b"), second) if second_is_recorded else (LOST, first)
     assert 0 < first < second < recover(("c",), ("a", "b"), *recorded)
+
+
+def only_survivor(**system: Any) -> Survey:
+    """The survey of a node whose data shard has no quorum. system: the changes to its replica of the system shard."""
+    found = survey(CURRENT[0], [{ShardId(1): (0, HASH_SPACE)}], 0, 0, [ShardId(1)], (CURRENT[0], *LOST[:2]))
+    return replace(found, replicas=(replace(found.replicas[0], **system), found.replicas[1]))
+
+
+def test_a_halted_replica_of_the_system_shard_is_a_source_only_if_no_restart_can_resume_it() -> None:
+    with pytest.raises(ApplyHalted, match="restart it"):
+        plan_recovery([only_survivor(unwell="halted", halted_at=1)], frozenset(LOST))
+    reserve = only_survivor(unwell="halted", halted_at=1, stopped=True, detached=True, reserve=True)
+    assert plan_recovery([reserve], frozenset(LOST)).shards[0].halted_at
+
+
+@pytest.mark.parametrize("voters", [CURRENT[:1], (CURRENT[0], *LOST)])
+def test_a_recovery_is_rejected_if_the_system_shard_has_no_room_to_record_it(voters: tuple[NodeId, ...]) -> None:
+    with pytest.raises(StorageFull, match="the disk is full"):
+        plan_recovery([replace(only_survivor(voters=voters), no_room="the disk is full")], frozenset(LOST))
+
+
+@pytest.mark.parametrize(
+    ("last_index", "fields", "is_named"),
+    [
+        (5, {}, False),
+        (4, {}, True),
+        (9, {"unwell": "corrupt"}, True),
+        (9, {"unwell": "halted", "halted_at": 5}, True),
+        (9, {"unwell": "halted", "halted_at": 6}, False),
+        (9, {"history_gap": (0, 3)}, True),
+        (9, {"end": MIDDLE}, True),
+        (9, {"outvoted": (DocumentEntry("board/a", LogIndex(2)),)}, True),
+    ],
+)
+def test_the_best_copies_on_a_running_node_are_named(last_index: int, fields: dict[str, Any], is_named: bool) -> None:
+    running = replace(unsplit("a", 5), known=frozenset({"a"}))
+    with pytest.raises(NodeAlive, match="keep its data directory") as raised:
+        plan_recovery([running, unsplit("b", last_index, **fields)], frozenset({"a", *LOST}))
+    assert ("best copy of shard 1;" in raised.value.message) == is_named
+
+
+OUTVOTED = {"outvoted": (DocumentEntry("board/a", LogIndex(2)),)}
+
+
+@pytest.mark.parametrize(("last_index", "source"), [(5, "a"), (6, "b")])
+def test_an_outvoted_copy_loses_only_a_tie(last_index: int, source: str) -> None:
+    assert lost_child([unsplit("a", 5), unsplit("b", last_index, **OUTVOTED)]).source == source
+    assert lost_child([*live_parent(), reserve("a", 5), reserve("b", last_index, **OUTVOTED)]).source == source
+
+
+@pytest.mark.parametrize(("fields", "loss"), [(OUTVOTED, "board/a"), ({"damaged_through": 9}, "corrupt log on b")])
+def test_a_later_plan_may_not_add_a_loss_that_its_extent_does_not_show(fields: dict[str, Any], loss: str) -> None:
+    agreed = plan_recovery([unsplit("a", 5)], frozenset(LOST))
+    later = plan_recovery([unsplit("a", 5), reserve("b", 6, **fields)], frozenset(LOST))
+    later.check_within(later)
+    with pytest.raises(NothingSurvives, match=loss):
+        later.check_within(agreed)
+
+
+def test_a_running_node_that_has_not_reported_may_have_any_best_copy() -> None:
+    with pytest.raises(NodeAlive, match="lost1 may have the best copy of any shard"):
+        lost_child([replace(unsplit("a", 5), heard=frozenset(LOST[:1]))])

@@ -73,6 +73,7 @@ _SINCE_4 = {
     "LogPart.inherited": "0.4.0: set only together with `lines`",
     "Configuration.inherited": "0.4.0: an older leader drops it; the archive may then get a needless gap before the fork",
     "ArchivedItem.archive": "0.4.0: older releases ignore it; a newer leader shelves nothing until they are upgraded",
+    "SplitChild.stale_end": "0.4.0: 0 except during a recovery that loads a base, which older releases cannot do",
     "Configuration.loaded": "0.4.0: only set while all survivors have this release",
     "BaseEnd.codes": "0.4.0: older releases ignore it; without it an audit checks only the code that spaces list",
     "BaseEnd.began_ms": "0.4.0: older releases do not look at it; without it a restore may warn of a cut that is consistent",

@@ -28,9 +28,11 @@ identity_episodes.py   episodes in which the archive does not belong to the runn
 isolation_episodes.py  episodes in which a command is isolated after the leader has run it
 upgrade_episodes.py    episodes in which a command is isolated during an upgrade from release 0.3
 line_episodes.py       episodes in which nodes are lost while a timeline is only partly archived
+load_episodes.py       episodes in which a node could install a base without all of its checkpoints
 overlap_episodes.py    episodes in which the archived histories of two shards cover the same hashes
 plan_episodes.py       episodes in which a recovery or restore is planned from incomplete information
 range_episodes.py      episodes in which a recovery has two copies of a hash range
+remedy_episodes.py     episodes in which the usual remedy for a halt cannot work
 rerun_episodes.py      episodes in which a recovery depends on an earlier run's plan or record
 split_episodes.py      episodes in which the archive is missing one side of a split
 survivor_episodes.py   episodes in which a surviving replica has data that it cannot serve

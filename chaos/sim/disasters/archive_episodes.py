@@ -6,7 +6,8 @@ import asyncio
 import hashlib
 import math
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
 
 import msgspec
 
@@ -28,6 +29,8 @@ from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.divergence_hook import LeakingLoader
 from cluster.node.object_store import ObjectStore
 from cluster.node.retention import judged
+from cluster.overview.calls import Place
+from cluster.overview.recovery import Recovery
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import draft_restore, plan_restore
 from cluster.restore.verify import verify
@@ -618,6 +621,43 @@ async def uninformed_survivor(stage: Stage) -> None:
     await stage.write()
     await stage.ship()
     await _leave_outvoted(stage)
+
+
+async def outvoted_beside_intact(stage: Stage) -> None:
+    """Two survivors have the same log, and one of them was outvoted."""
+    await _leave_two_survivors(stage, without_log=N2)
+    await _check_healed(stage)
+
+
+async def outvoted_second_source(stage: Stage) -> None:
+    """The source becomes corrupt during a recovery. The other survivor has the same log, but was outvoted."""
+    await _leave_two_survivors(stage, without_log=N3)
+    stage.lose_log(SYSTEM_SHARD, N3)  # so that the data shard waits for a second round
+    step = Recovery._step
+
+    async def corrupt_source(work: Recovery, address: Place, method: str, what: str, **fields: Any) -> None:
+        await step(work, address, method, what, **fields)
+        if method == "RecoverShard" and fields["recovery"]["shard_id"] == SYSTEM_SHARD:
+            stage.corrupt(FIRST, N2)
+
+    with (
+        patch.object(Recovery, "_step", corrupt_source),
+        patch.object(Recovery, "carry_out", autospec=True, side_effect=Recovery.carry_out) as runs,
+    ):
+        await stage.try_recovery(N1)
+    if not any("outvoted" in order.caution for each in runs.call_args_list for order in each.args[1].shards):
+        raise Violation("losses", f"a recovery has switched to the outvoted replica on {N3}, and has not named the document")
+
+
+async def _leave_two_survivors(stage: Stage, *, without_log: NodeId) -> None:
+    """End the data shard's quorum after N3 has rejected a heal that no base includes."""
+    await _diverge(stage, N3, informed=False)
+    stage.stall_uploads(N1, N2, N3, prefix=BASES)
+    await until(lambda: any(each.outvoted for each in stage.world.nodes[N3].core.recovery.survey(frozenset()).replicas))
+    await stage.housekeep()
+    stage.destroy(N1)
+    stage.lose_log(FIRST, without_log)
+    stage.resume_uploads(N2, N3)
 
 
 async def _leave_outvoted(stage: Stage) -> None:

@@ -564,13 +564,75 @@ async def split_over_two_copies(stage: Stage) -> None:
     await _expect_forfeit(stage, child, (N2, N3), "the newest commands")
 
 
+async def split_over_corrupt_copies(stage: Stage) -> None:
+    """Like `split_over_two_copies`, but the reserve is corrupt too, so only the parent has an intact copy of the range."""
+    node = stage.world.nodes[N1]
+    child, number = await _recover_child_before_split(stage)
+    stage.postpone_release(N1)
+    await _corrupt_child(stage, child)
+    node.ask(lambda core, _: core.recovery._reserves.preserve(child, HASH_SPACE - 1, Term(0)))
+    await until(lambda: child in node.core.recovery.reserved and child in node.core.replicas)
+    await _release_parent(stage)
+    await _split_beside_lost_log(stage, child, number)
+    await _expect_corrupt_copies(stage, child, (N2, N3), count=2)
+
+
+async def rejoin_after_repeated_split(stage: Stage) -> None:
+    """A split creates a child again beside its corrupt reserve. N1 then rejoins the child, whose only voter is destroyed."""
+    node = stage.world.nodes[N1]
+    child, number = await _recover_child_before_split(stage)
+    await stage.add_voter(child, N4)
+    await stage.elect(child, N4)
+    await stage.housekeep()  # N4 has received the history
+    stage.postpone_rebuilds(N1)
+    await _corrupt_child(stage, child)
+    stage.lose_log(child, N1)
+    await stage.housekeep()
+    await stage.try_recovery(N2, N3, only=[child])
+    await _release_parent(stage)
+    stage.remove_cause(number)
+    stage.restart(N1)
+    await until(lambda: node.up and child in node.core.replicas)
+    joining = stage.world.loop.begin(stage.add_voter(child, N1))
+    await until(lambda: child in node.core.replicas and not node.core._held.records[child].first.voters, every_s=0.0002)
+    joining.cancel()
+    stage.destroy(N4)
+    await _expect_corrupt_copies(stage, child, (N2, N3, N4), count=1)
+
+
+async def _corrupt_child(stage: Stage, child: ShardId) -> None:
+    """Mark N1's replica of a child as corrupt, and wait until the mark is stored."""
+    node = stage.world.nodes[N1]
+    node.ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
+    node.ask(lambda core, now_ms: core.replica_changed(core.replicas[child], now_ms))
+    await until(lambda: bool(node.core.replicas[child].stored.damaged))
+
+
+async def _release_parent(stage: Stage) -> None:
+    """Erase any reserve of the parent on N1. Whether its recovery has made one depends on the timing."""
+    node = stage.world.nodes[N1]
+    if FIRST in node.core._held.aside:
+        node.ask(lambda core, _: core.recovery._aside.erase(FIRST))
+    await stage.housekeep()
+
+
+async def _expect_corrupt_copies(stage: Stage, child: ShardId, lost: tuple[NodeId, ...], *, count: int) -> None:
+    """Fail unless N1 still has its corrupt copies of a child, and an intact copy from which a recovery can continue."""
+    if sum(each.is_corrupt for each in stage.world.nodes[N1].core.recovery._survivors.copies(child)) < count:
+        raise Violation("losses", f"{N1} has erased a corrupt reserve of shard {child} that no plan has named")
+    plan = await stage.dry_run(*lost, only=frozenset())
+    if any(each.shard == child and each.origin is Origin.NOTHING for each in plan.shards):
+        raise Violation("losses", f"{N1} has erased the last intact copy of shard {child}")
+    await _expect_forfeit(stage, child, lost, "the newest commands")
+
+
 async def _split_beside_lost_log(stage: Stage, child: ShardId, number: int) -> None:
     """Restart N1 so that the child loses its log and the parent resumes. Fail unless the child's copy outlasts the split."""
     node = stage.world.nodes[N1]
     replica = node.core.replicas[child].replica
     await _lose_halted_log(stage, number, child)
-    held, parent = node.core._held, node.core.replicas[FIRST]
-    await until(lambda: parent.cache.interval[1] < HASH_SPACE)
+    held = node.core._held
+    await until(lambda: held.records[FIRST].shard.end < HASH_SPACE)
     if held.records[child].lost != replica and child not in held.aside:
         raise Violation("losses", f"a split on {N1} has overwritten the only copy of shard {child}")
     await stage.housekeep()

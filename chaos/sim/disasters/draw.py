@@ -41,6 +41,8 @@ ARCHIVED = 0.8
 """The fraction of seeds that have an archive."""
 SCRIPTED = 0.2
 """The fraction of seeds that begin with an episode."""
+EPISODES_WHEN_PINNED = 240
+"""The bound of a discarded draw, which keeps the later disasters of pinned seeds independent of the number of episodes."""
 RUNAWAYS = 0.3
 """The fraction of seeds without an episode that have a runaway command."""
 SOURCES_LOST = 0.3
@@ -116,8 +118,8 @@ def draw_disasters(seed: int, episode: str = "") -> Scenario:
     source = streams.named("scripted")
     if source.random() >= SCRIPTED:
         return scenario
-    chosen = source.choice(sorted(EPISODES))
-    episode = episode or chosen
+    source.randrange(EPISODES_WHEN_PINNED)
+    episode = episode or streams.named("episode").choice(sorted(EPISODES))
     later = [_draw_disaster(source, archived=EPISODES[episode].archive is not None) for _ in range(source.choice((0, 1)))]
     return _with_episode(scenario, episode, replace(plan, disasters=tuple(later)))
 
@@ -253,7 +255,7 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
     )
     # Scripts wait for the timers of nodes in simulated time, so no clock may be slower than that.
     limits = replace(limits, drift=tuple(max(1.0, rate) for rate in limits.drift))
-    if episode.archive is SMALL_BACKLOG:
+    if episode.truncates or episode.archive is SMALL_BACKLOG:
         limits = replace(limits, checkpoints=True)  # the script waits for the log to be truncated
     has_small_logs = episode.archive is SMALL_LOGS or episode.archive is TINY_LOGS
     bounds = (ENTRY_BY_ENTRY,) if has_small_logs else (SHORT_TIMELINES,) if episode.archive is OLD_CODE else ()

@@ -42,13 +42,8 @@ async def majority_behind_split(stage: Stage) -> None:
 
 async def empty_voter_elects(stage: Stage) -> None:
     """A child is recovered from a lost log. Behind a partition, its intact voter then invites one that never had a replica."""
-    await _lose_log_beside_absent_voter(stage)
-    stage.ignore_removals(N2)
-    stage.ignore_invitations(N2, SECOND)
-    await stage.try_recovery(only=[SECOND])
-    stage.partition(N1)
-    stage.restart(N2, N3)
-    await _write_behind_partition(stage)
+    await _recover_beside_absent_voter(stage, uninvited=[N2])
+    await _restart_and_write_without(stage, N1)
 
 
 async def empty_voter_interrupted(stage: Stage) -> None:
@@ -61,17 +56,11 @@ async def empty_voter_interrupted(stage: Stage) -> None:
 
 async def empty_voter_after_fence(stage: Stage) -> None:
     """Like `empty_voter_elects`, but a recovery of the parent fences another node before the partition."""
-    await _lose_log_beside_absent_voter(stage)
-    stage.ignore_removals(N2)
-    for name in (N2, N4):
-        stage.ignore_invitations(name, SECOND)
-    await stage.try_recovery(only=[SECOND])
+    await _recover_beside_absent_voter(stage, uninvited=[N2, N4])
     stage.destroy(N4)
     stage.lose_log(FIRST, N2)
     await stage.try_recovery(N4)
-    stage.partition(N1)
-    stage.restart(N2, N3)
-    await _write_behind_partition(stage)
+    await _restart_and_write_without(stage, N1)
 
 
 async def leader_of_empty_voters(stage: Stage) -> None:
@@ -82,9 +71,7 @@ async def leader_of_empty_voters(stage: Stage) -> None:
     stage.ignore_removals(N1)
     stage.ignore_invitations(N1, SECOND)
     await stage.try_recovery(N5)
-    stage.partition(N4)
-    stage.restart(N2, N3)
-    await _write_behind_partition(stage)
+    await _restart_and_write_without(stage, N4)
 
 
 async def majority_behind_moved_parent(stage: Stage) -> None:
@@ -157,6 +144,15 @@ async def _lose_log_beside_absent_voter(stage: Stage) -> None:
     await stage.housekeep()
 
 
+async def _recover_beside_absent_voter(stage: Stage, *, uninvited: Iterable[NodeId]) -> None:
+    """Recover the child from its lost log on N1, while N2 keeps running its old replica."""
+    await _lose_log_beside_absent_voter(stage)
+    stage.ignore_removals(N2)
+    for name in uninvited:
+        stage.ignore_invitations(name, SECOND)
+    await stage.try_recovery(only=[SECOND])
+
+
 async def _lose_moved_parent(stage: Stage) -> None:
     """Split the parent on N1, replace its voters on N2 and N3 with one on N4, and destroy N4."""
     await stage.elect(SYSTEM_SHARD, N2)
@@ -174,6 +170,13 @@ async def _lose_moved_parent(stage: Stage) -> None:
 async def _accept_plan(stage: Stage, *lost: NodeId, only: Iterable[ShardId] = ()) -> None:
     with patch.object(Recovery, "_run_round", side_effect=asyncio.CancelledError):
         await until(stage.world.loop.begin(stage.try_recovery(*lost, only=only)).done)
+
+
+async def _restart_and_write_without(stage: Stage, source: NodeId) -> None:
+    """Partition the recovery's source, restart N2 and N3 so that they accept invitations again, and write to the child."""
+    stage.partition(source)
+    stage.restart(N2, N3)
+    await _write_behind_partition(stage)
 
 
 async def _write_behind_partition(stage: Stage) -> None:

@@ -21,10 +21,12 @@ from chaos.sim.disasters import (
     identity_episodes,
     isolation_episodes,
     line_episodes,
+    load_episodes,
     overlap_episodes,
     plan_episodes,
     range_episodes,
     refill_episodes,
+    remedy_episodes,
     rerun_episodes,
     split_episodes,
     survivor_episodes,
@@ -65,6 +67,7 @@ class Episode:
     uses_archive: whether the operator passes `--archive` to a recovery.
     quiet: whether the random workload must be disabled.
     extra_ms: how much longer than usual the script may take.
+    truncates: whether the script waits for a log to be truncated, which requires checkpoints.
     """
 
     script: Script
@@ -75,6 +78,7 @@ class Episode:
     quiet: bool
     replication_factor: int
     extra_ms: float
+    truncates: bool
 
 
 EPISODES: dict[str, Episode] = {}
@@ -90,10 +94,11 @@ def _episode(
     quiet: bool = False,
     replication_factor: int = 3,
     extra_ms: float = 0.0,
+    truncates: bool = False,
 ) -> Callable[[Script], Script]:
     def add(script: Script) -> Script:
         EPISODES[script.__name__.replace("_", "-")] = Episode(
-            script, nodes, shards, archive, uses_archive, quiet, replication_factor, extra_ms
+            script, nodes, shards, archive, uses_archive, quiet, replication_factor, extra_ms, truncates
         )
         return script
 
@@ -526,6 +531,9 @@ async def named_shard(stage: Stage) -> None:
 
 _episode(nodes=5)(plan_episodes.silent_newer_replica)
 _episode()(plan_episodes.unknown_node_returns)
+_episode(quiet=True, extra_ms=20_000.0)(plan_episodes.unknown_node_between_rounds)
+_episode(quiet=True, extra_ms=20_000.0)(plan_episodes.unknown_node_within_round)
+_episode(quiet=True, extra_ms=30_000.0)(plan_episodes.unknown_node_in_next_recovery)
 _episode(quiet=True)(plan_episodes.node_known_by_gossip)
 _episode()(plan_episodes.unknown_majority)
 _episode(nodes=4, quiet=True, extra_ms=10_000.0)(election_episodes.majority_behind_split)
@@ -536,6 +544,13 @@ _episode(nodes=7, replication_factor=5, quiet=True, extra_ms=20_000.0)(election_
 _episode(nodes=4, quiet=True, extra_ms=20_000.0)(election_episodes.majority_behind_moved_parent)
 _episode(nodes=4, quiet=True, extra_ms=20_000.0)(election_episodes.moved_parent_interrupted)
 _episode(nodes=4, quiet=True, extra_ms=20_000.0)(election_episodes.system_halted_with_quorum)
+_episode(quiet=True, extra_ms=20_000.0)(remedy_episodes.system_halted_without_quorum)
+_episode(quiet=True, extra_ms=20_000.0, truncates=True)(remedy_episodes.snapshot_from_halted)
+_episode(quiet=True, extra_ms=20_000.0, truncates=True)(remedy_episodes.snapshot_from_diverged)
+_episode(quiet=True, extra_ms=20_000.0, truncates=True)(remedy_episodes.snapshot_from_corrupt)
+_episode(quiet=True, extra_ms=20_000.0, truncates=True)(remedy_episodes.system_blocked)
+_episode(shards=2, quiet=True, extra_ms=30_000.0, truncates=True)(remedy_episodes.blocked_on_both_survivors)
+_episode(nodes=4, shards=2, archive=PROMPT, quiet=True, extra_ms=20_000.0)(remedy_episodes.stopped_with_another_shard)
 _episode(nodes=4, archive=COLD)(plan_episodes.damaged_pack)
 _episode(archive=FREQUENT_BASES)(plan_episodes.damaged_newest_bases)
 _episode(archive=COLD)(plan_episodes.damaged_pack_of_base)
@@ -597,6 +612,9 @@ _episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(history_episodes.base_du
 _episode(archive=FREQUENT_BASES, quiet=True, extra_ms=30_000.0)(history_episodes.handover_to_loaded_child)
 _episode(nodes=4, quiet=True, extra_ms=30_000.0)(history_episodes.erasure_in_history_gap)
 _episode(archive=PROMPT, quiet=True)(copy_episodes.base_over_corrupt_reserve)
+_episode(archive=FREQUENT_BASES, quiet=True)(load_episodes.base_over_failed_replica)
+_episode(archive=FREQUENT_BASES, quiet=True)(load_episodes.base_from_two_commands)
+_episode(archive=FREQUENT_BASES, quiet=True)(load_episodes.base_from_equal_commands)
 _episode(archive=PROMPT, quiet=True)(copy_episodes.base_after_confirmation)
 _episode(archive=PROMPT, quiet=True)(copy_episodes.base_after_interruption)
 _episode(nodes=5, quiet=True)(copy_episodes.corrupt_reserve_after_fork)
@@ -607,6 +625,8 @@ _episode(nodes=4, quiet=True)(copy_episodes.split_over_corrupt_reserve)
 _episode(quiet=True, extra_ms=10_000.0)(copy_episodes.split_over_lost_child)
 _episode(quiet=True, extra_ms=10_000.0)(copy_episodes.split_over_corrupt_child)
 _episode(quiet=True, extra_ms=10_000.0)(copy_episodes.split_over_two_copies)
+_episode(quiet=True, extra_ms=10_000.0)(copy_episodes.split_over_corrupt_copies)
+_episode(nodes=4, quiet=True, extra_ms=20_000.0)(copy_episodes.rejoin_after_repeated_split)
 _episode(nodes=4, archive=FREQUENT_BASES, quiet=True)(range_episodes.base_over_empty_parent)
 _episode(nodes=4, archive=FREQUENT_BASES, quiet=True)(range_episodes.base_beside_empty_child)
 _episode(nodes=4, quiet=True)(range_episodes.reserve_of_abandoned_child)
@@ -773,6 +793,8 @@ _episode(archive=FREQUENT_BASES, quiet=True)(archive_episodes.damaged_base_retai
 _episode(archive=PROMPT)(archive_episodes.restore_after_heal)
 _episode(archive=PROMPT)(archive_episodes.outvoted_survivor)
 _episode(archive=PROMPT)(archive_episodes.uninformed_survivor)
+_episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(archive_episodes.outvoted_beside_intact)
+_episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(archive_episodes.outvoted_second_source)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.old_directories)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.directories_before_split)
 _episode(archive=PROMPT)(identity_episodes.second_cluster)
@@ -788,6 +810,14 @@ _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True, extra_m
 )
 _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_after_erasure)
 _episode(nodes=4, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_beside_late_log)
+_episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_beside_missing_base)
+_episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.stale_range_beside_corrupt_base)
+_episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.ceded_range_after_two_forks)
+_episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=10_000.0)(overlap_episodes.corrupt_base_of_parent)
+_episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.abandoned_child_survives)
+_episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.abandoned_child_has_quorum)
+_episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.abandoned_child_beside_heir)
+_episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=20_000.0)(overlap_episodes.stale_range_beside_second_copy)
 _episode(nodes=5, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.state_before_erasure)
 _episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=25_000.0)(overlap_episodes.unrecorded_shard_id)
 _episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(rerun_episodes.child_behind_halt)

@@ -280,17 +280,10 @@ async def time_in_reshipped_log(stage: Stage) -> None:
 async def time_before_two_recoveries(stage: Stage) -> None:
     """A restore targets a time before two recoveries. Only the first archived the last commands; the second used a reserve."""
     world, shards = stage.world, (SYSTEM_SHARD, FIRST)
-    await stage.complete_archive()
-    for shard in shards:
-        await stage.elect(shard, N3)
-        await stage.demote_followers(shard)
-        stage.ignore_invitations(N2, shard)
+    await _leave_one_voter(stage, shards)
     await stage.ship()
     stage.stall_uploads(N3)
-    stage.partition(N2)
-    await stage.write()
-    await stage.traffic.deploy()
-    await stage.housekeep()
+    await _write_without(stage, N2)
     ends, at_ms = {shard: world.nodes[N1].core.replicas[shard].settled for shard in shards}, world.true_wall_ms
     await stage.housekeep()
     stage.destroy(N3)
@@ -307,6 +300,23 @@ async def time_before_two_recoveries(stage: Stage) -> None:
     pasts = plan.pasts
     if short := [shard for shard, end in ends.items() if pasts[shard].last < end or not pasts[shard].lineage.includes(0, end)]:
         raise Violation("losses", f"a restore omits commands of the shards {short}, and reports {plan.left_out}")
+
+
+async def _leave_one_voter(stage: Stage, shards: tuple[ShardId, ...]) -> None:
+    """Complete the archive, and make N3 the only voter of these shards. N2 will not rejoin them after a recovery."""
+    await stage.complete_archive()
+    for shard in shards:
+        await stage.elect(shard, N3)
+        await stage.demote_followers(shard)
+        stage.ignore_invitations(N2, shard)
+
+
+async def _write_without(stage: Stage, name: NodeId) -> None:
+    """Partition a node, and then add entries to both the data shard and the system shard."""
+    stage.partition(name)
+    await stage.write()
+    await stage.traffic.deploy()
+    await stage.housekeep()
 
 
 async def lines_out_of_order(stage: Stage) -> None:
@@ -326,15 +336,8 @@ async def lines_out_of_order(stage: Stage) -> None:
 async def _abandon_fast_line(stage: Stage) -> None:
     """Recover on n1 with a fast clock, and destroy n1 when only the archive has a copy of the new timeline."""
     world, shards = stage.world, (SYSTEM_SHARD, FIRST)
-    await stage.complete_archive()
-    for shard in shards:
-        await stage.elect(shard, N3)
-        await stage.demote_followers(shard)
-        stage.ignore_invitations(N2, shard)
-    stage.partition(N2)
-    await stage.write()
-    await stage.traffic.deploy()
-    await stage.housekeep()
+    await _leave_one_voter(stage, shards)
+    await _write_without(stage, N2)
     stage.destroy(N3)
     with patch.object(type(world.machines.places[0].way), "wall_ms", lambda _: world.true_wall_ms + FAST_MS):
         command = world.loop.begin(stage.try_recovery(N3))

@@ -26,7 +26,7 @@ from cluster.errors import (
     NothingSurvives,
     QuorumStands,
 )
-from cluster.ids import NodeId, ShardId
+from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.overview.calls import ask_one
 from cluster.overview.isolation import isolate
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
@@ -35,6 +35,7 @@ from cluster.overview.status import overview_data
 from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import Plan, plan_restore
+from cluster.shardmap.map import Shard
 from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
@@ -80,10 +81,12 @@ class DisasterOperator:
         self.healthy_ms = 0.0
         self.trouble = self._error = ""
         self._remedies: dict[str, Remedy] = {
+            r"^(?:start (\S+); if that is impossible, )?.* (stop|restart) (\S+), (?:keep|which)": self._unblock,
             r"moot shards recover --lost (\S+)": self.recover_anyway,
             r"moot shards recover --shard (\d+)": self._recover_shard,
             r"moot shards isolate (\d+) (\d+) (\d+)": self.isolate,
             r"^restart (\w+)": self._restart,
+            r"^remove the cause .* of (\w+), and restart it": self._remove_cause,
             r"^no other voter can rebuild it": self._abandon_corrupt_cluster,
             r"moot space restore-code": self._restore_code,
             r"moot backup release": self._release,
@@ -281,9 +284,19 @@ class DisasterOperator:
         for shard in plan.others:
             past = plan.pasts[shard.shard]
             world.journals.agreed((shard.start, shard.end), (past.lineage.line, past.last))
+            self._accept_omitted_children(plan, shard)
         if plan.unverified:
             world.journals.excuse_payments()
         world.marks["restores"] += 1
+
+    def _accept_omitted_children(self, plan: Plan, shard: Shard) -> None:
+        """Accept the reported loss of a child's base. The end of `shard` does not imply it if that is in a later timeline."""
+        for row in [each for each in plan.left_out if each.more_in_base and each.shard not in plan.catalog.mapped]:
+            bases = [base for line in plan.catalog.lines.of(row.shard).values() for base in line.bases]
+            for name, end in sorted([each for each in bases if each.end.now_ms <= plan.catalog.at_ms])[-1:]:
+                if shard.start < end.start < shard.end and name.line < plan.pasts[shard.shard].lineage.line:
+                    kept = name.line, LogIndex(end.through - row.entries)
+                    self._world.journals.agreed((end.start, min(end.end, shard.end)), kept)
 
     def _plan_restore(self, archive: Archive, at_ms: float, *, latest: bool) -> Plan:
         """Plan a restore. Retry with `--before-gaps` if the error recommends that and `moot status` has warned of a gap."""
@@ -334,6 +347,20 @@ class DisasterOperator:
         node.kill(1.0)
         node.restart()
         return True
+
+    async def _unblock(self, down: str | None, action: str, names: str) -> bool:
+        """Stop or restart nodes for a blocked shard. A later poll recommends the recovery that follows a stop."""
+        if down and not self._machines.destroyed.issuperset(down.split(",")):
+            return False  # a node that is only down will restart
+        if action == "restart":
+            return await self._restart(names)
+        self._types(f"moot stop {names}")
+        self._machines.destroy([self._world.nodes[NodeId(name)] for name in names.split(",")])
+        return True
+
+    async def _remove_cause(self, name: str) -> bool:
+        self._world.system_halts.pop(NodeId(name), None)
+        return await self._restart(name)
 
     async def _restore_code(self) -> bool:
         self._types("moot space restore-code")

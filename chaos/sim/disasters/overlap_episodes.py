@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from chaos.checkers.disasters.folder import Folder
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.operator import REASON
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
@@ -15,7 +17,9 @@ from cluster.archive.erased import parse_erased_name
 from cluster.archive.names import BASES, ERASED, LOGS
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
-from cluster.restore.catalog import read_catalog
+from cluster.overview.recovery import Recovery
+from cluster.placement.recovery import plan_without_survivors
+from cluster.restore.catalog import Archive, read_catalog
 from cluster.restore.restore import plan_restore
 from cluster.restore.restore_source import Base
 from cluster.restore.survivors import ArchiveSource
@@ -57,6 +61,32 @@ async def _recover_from_before_split(stage: Stage, *, is_archived: bool) -> None
     stage.destroy(N5)
     await stage.recover()
     stage.resume_uploads(*stage.world.names)
+
+
+async def stale_range_beside_second_copy(stage: Stage) -> None:
+    """An unarchived child is recovered and splits. The lost half survives only in a reserve beside the child's new replica."""
+    world = stage.world
+    child = await _load_parent_beside_child(stage, is_archived=False)
+    keeper = await stage.leader(SYSTEM_SHARD)
+    stage.stall_uploads(*world.names)
+    await stage.add_voter(child, keeper.name)
+    await stage.elect(child, N5)
+    await stage.demote_followers(child)
+    await stage.housekeep()
+    stage.ignore_entries(keeper.name, child, after=keeper.core.replicas[child].raft.last_index)
+    stage.ignore_invitations(keeper.name, child)
+    await stage.write([LAST_KEY])
+    await stage.housekeep()  # N4 has the longer log
+    stage.destroy(N5)
+    await stage.try_recovery(N5)
+    upper = await stage.split(child, LAST_HASH)
+    stage.restart(keeper.name)
+    stage.ignore_invitations(keeper.name, upper)
+    await stage.add_voter(child, keeper.name)
+    await stage.housekeep()  # the new replica has received the history
+    stage.destroy(N4)
+    await stage.try_recovery(N4)
+    stage.resume_uploads(*world.names)
 
 
 async def child_archived_after_recovery(stage: Stage) -> None:
@@ -120,6 +150,94 @@ async def stale_range_beside_late_log(stage: Stage) -> None:
     await stage.try_recovery(N2, N3, N4)
     stage.resume_uploads(N1)
     await base_of(stage, child)  # until then, a restore may need --before-gaps
+
+
+async def stale_range_beside_missing_base(stage: Stage) -> None:
+    """The store loses the base of a child that survived its parent's recovery. No log object has the child's first command."""
+    world = stage.world
+    child = await _load_parent_beside_child(stage, unlogged=[LAST_KEY])
+    unlogged_ms = world.journals.commands[LAST_KEY][-2].wall_ms
+    cluster = world.machines.cluster.hex()
+    archive = Archive(Folder(world.stores.bucket, cluster, {each.name.end for each in _bases(stage, child)}), cluster)
+    for latest in (True, False):
+        plan = plan_restore(archive, latest=latest, before_gaps=True)
+        reported_ms = [*plan.catalog.before_gaps.values(), *[row.since_ms for row in plan.left_out]]
+        if min(reported_ms, default=math.inf) > unlogged_ms:
+            raise Violation("losses", f"a restore omits older commands of shard {child} than it reports")
+    stage.resume_uploads(*world.names)
+
+
+async def stale_range_beside_corrupt_base(stage: Stage) -> None:
+    """A child survives its parent's recovery, and is then lost. The archive has only a corrupt base of it."""
+    world = stage.world
+    child = await _load_parent_beside_child(stage, is_archived=False)
+    stage.stall_uploads(N5, prefix=LOGS)
+    await base_of(stage, child)
+    stage.destroy(N4, N5)
+    world.journals.preserved_ms.clear()  # the base may precede the last command
+    objects, ends = world.stores.bucket.objects, tuple([each.name.end for each in _bases(stage, child)])
+    intact = {path: body for path, body in objects.items() if path.endswith(ends)}
+    objects.update({path: body[:-1] for path, body in intact.items()})
+    with suppress(ArchiveDamaged):
+        await stage.dry_run(*sorted(world.machines.destroyed), only=frozenset(), archive=True)
+        raise Violation("losses", f"a recovery gives up the corrupt base of shard {child} without --skip-unreadable")
+    objects.update(intact)
+    stage.resume_uploads(*world.names)
+
+
+async def corrupt_base_of_parent(stage: Stage) -> None:
+    """An unarchived child is lost. Only a corrupt base of its parent, which keeps its quorum, has the range's last commands."""
+    world = stage.world
+    await elect_and_archive(stage, system=N2)
+    await stage.demote_followers(SYSTEM_SHARD)
+    base = await _unlogged_base(stage)
+    stage.stall_uploads(*world.names)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N4)
+    await stage.move(child, N2, N5)
+    await stage.housekeep()
+    stage.destroy(N3, N4, N5)
+    objects, ends = world.stores.bucket.objects, tuple([each.name.end for each in _bases(stage, PARENT) if each >= base])
+    intact = {path: body for path, body in objects.items() if path.endswith(ends)}
+    objects.update({path: body[:-1] for path, body in intact.items()})
+    with suppress(ArchiveDamaged):
+        await stage.dry_run(N3, N4, N5, only=frozenset(), archive=True)
+        raise Violation("losses", f"a recovery of shard {child} gives up its parent's corrupt base without --skip-unreadable")
+    objects.update(intact)
+    stage.resume_uploads(*world.names)
+
+
+async def ceded_range_after_two_forks(stage: Stage) -> None:
+    """A parent's second recovery cedes a range to an unarchived child. Only then are the range's earlier commands shipped."""
+    world = stage.world
+    await elect_and_archive(stage, system=N4)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.stall_uploads(*world.names)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.write([LAST_KEY])
+    written = world.journals.commands[LAST_KEY][-1].logged
+    for name in (N5, N6):
+        await stage.add_voter(PARENT, name)
+    await stage.elect(PARENT, N5)
+    stage.partition(N1)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N4)
+    await stage.elect(child, N4)
+    await stage.demote_followers(child)
+    stage.destroy(N5, N6)
+    stage.restart(N1)  # drops the stalled uploads
+    await stage.try_recovery(N2, N3, N5, N6)
+    stage.stall_uploads(N1, prefix=BASES)
+    archive = world.stores.archive_of(world.machines.cluster)
+    await until(lambda: child in read_catalog(archive).divisions)
+    plan = plan_restore(archive, latest=True, before_gaps=True)
+    if plan.pasts[plan.others[-1].shard].place < written:
+        raise Violation("losses", f"--latest omits an archived command of {LAST_KEY} from between two recoveries")
+    starts = {PARENT: 0, child: MIDDLE}
+    if plan_without_survivors(starts, ArchiveSource(archive, starts).histories)[-1].kept < written:
+        raise Violation("losses", f"a recovery omits an archived command of {LAST_KEY} from between two recoveries")
+    stage.resume_uploads(*world.names)
 
 
 async def _load_parent_beside_child(stage: Stage, *, is_archived: bool = True, unlogged: Sequence[str] = ()) -> ShardId:
@@ -296,6 +414,56 @@ async def abandoned_child_recovered(stage: Stage) -> None:
     await stage.try_recovery(N1, N2, N3, N5)
     stage.restart(N4)
     stage.resume_uploads(N4)
+
+
+async def abandoned_child_survives(stage: Stage) -> None:
+    """A recovery abandons an unarchived child. A second one is planned on a returning node with a replica of that child."""
+    await _plan_beside_abandoned_child(stage, has_quorum=False)
+
+
+async def abandoned_child_has_quorum(stage: Stage) -> None:
+    """Like `abandoned_child_survives`, but that replica is the child's only voter, so only the parent needs a recovery."""
+    await _plan_beside_abandoned_child(stage, has_quorum=True)
+
+
+async def abandoned_child_beside_heir(stage: Stage) -> None:
+    """Like `abandoned_child_has_quorum`, but the recovered parent has split off that child's range again."""
+    await _plan_beside_abandoned_child(stage, has_quorum=True, splits_again=True)
+
+
+async def _plan_beside_abandoned_child(stage: Stage, *, has_quorum: bool, splits_again: bool = False) -> None:
+    world = stage.world
+    await elect_and_archive(stage, system=N2)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.stall_uploads(N2, N3, N4, N5)
+    stage.partition(N1)
+    stage.partition(N5)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N4)
+    if has_quorum:
+        await stage.elect(child, N4)
+        await stage.demote_followers(child)
+    await stage.housekeep()
+    world.nodes[N4].kill(1.0)
+    stage.destroy(N2, N3)
+    await _recover_without(stage, N2, N3, N4)
+    heir = await stage.split(PARENT, MIDDLE) if splits_again else PARENT
+    await stage.write()
+    await stage.ship()
+    stage.destroy(N1, N5)
+    world.nodes[N4].restart()
+    await stage.housekeep()
+    plan = await stage.dry_run(N1, N2, N3, N5, only=frozenset(), archive=True)
+    if not any(heir in each.abandoned for each in plan.shards):
+        raise Violation("losses", f"a recovery omits the archived commands in the range of shard {child} without --give-up")
+    stage.destroy_all()
+
+
+async def _recover_without(stage: Stage, *lost: NodeId) -> None:
+    """Recover the shards although a lost node still has its disk, which the simulated operator never does."""
+    work = Recovery(stage.world.machines.places, frozenset(lost), frozenset(), None)
+    await stage.dry_run(*lost, only=frozenset())  # waits until those nodes count as down
+    await work.carry_out(await work.plan(), REASON, lambda step: None)
 
 
 async def lost_before_cession(stage: Stage) -> None:

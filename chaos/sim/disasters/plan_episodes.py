@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 from chaos.checkers.disasters.folder import Folder
@@ -20,6 +20,8 @@ from cluster.archive.logs import encode_log
 from cluster.archive.names import BASES, DAY_MS, LOGS, PACKS, parse_base_name
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId, Term
+from cluster.overview.calls import Place
+from cluster.overview.recovery import Recovery
 from cluster.raft.events import Propose
 from cluster.raft.messages import Run
 from cluster.restore.catalog import Archive, read_catalog, sound
@@ -62,6 +64,67 @@ async def unknown_node_returns(stage: Stage) -> None:
     await stage.try_recovery(N2, N3)
     node.restart()
     await _check_stops(stage, name)
+
+
+async def unknown_node_between_rounds(stage: Stage) -> None:
+    """Like `unknown_node_returns`, but the command reaches the node as soon as it has recovered shard 0."""
+    (name,) = await _replace_by_newcomers(stage, N1)
+    await stage.move(SYSTEM_SHARD, N1, name)
+    await stage.housekeep()
+    stage.expect_no_loss()
+    with patch.object(Recovery, "carry_out", autospec=True, side_effect=Recovery.carry_out) as runs:
+        await _return_during_recovery(stage, name, "RecoverShard")
+    if not any((name, SYSTEM_SHARD) in each.args[1].superseded for each in runs.call_args_list):
+        raise Violation("losses", f"a recovery replaces the newer replica of shard 0 on {name}, and has not named it")
+
+
+async def unknown_node_within_round(stage: Stage) -> None:
+    """Like `unknown_node_returns`, but the command reaches the node just before it recovers the data shard."""
+    (name,) = await _replace_by_newcomers(stage, N1)
+    await stage.housekeep()
+    stage.expect_no_loss()
+    await _return_during_recovery(stage, name, "RecordRecovery")
+
+
+async def unknown_node_in_next_recovery(stage: Stage) -> None:
+    """Like `unknown_node_returns`, but the node first responds to the survey of a second recovery."""
+    world = stage.world
+    (name,) = await _replace_by_newcomers(stage, N1)
+    node = world.nodes[name]
+    node.kill(1.0)
+    stage.destroy(N2, N3)
+    stage.partition(name)
+    await stage.try_recovery(N2, N3)
+    await world.machines.add()
+    (added,) = {each.name for each in world.machines.existing} - {N1, name}
+    await stage.add_voter(SYSTEM_SHARD, added)
+    await until(lambda: len(world.nodes[N1].core.replicas[SYSTEM_SHARD].raft.configuration.voters) > 1)
+    world.machines.destroy([world.nodes[added]])
+    node.restart()
+    await until(lambda: node.up)
+    plan = await stage.dry_run(added, only=frozenset())
+    await stage.try_recovery(added)
+    if node.core.barred and (name, FIRST) not in plan.superseded:
+        raise Violation("losses", f"a recovery replaces the newer replica of shard {FIRST} on {name}, and has not named it")
+    stage.end_partitions()
+
+
+async def _return_during_recovery(stage: Stage, name: NodeId, after: str) -> None:
+    """Recover without N2 and N3, and start a node after the call `after`. At first, only the operator can reach it."""
+    node, step = stage.world.nodes[name], Recovery._step
+    node.kill(1.0)
+    stage.destroy(N2, N3)
+    stage.partition(name)
+
+    async def start_node(work: Recovery, address: Place, method: str, what: str, **fields: Any) -> None:
+        await step(work, address, method, what, **fields)
+        if method == after and not node.up:
+            node.restart()
+            await until(lambda: node.up)
+
+    with patch.object(Recovery, "_step", start_node):
+        await stage.try_recovery(N2, N3)
+    stage.end_partitions()
 
 
 async def node_known_by_gossip(stage: Stage) -> None:

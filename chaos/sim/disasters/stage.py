@@ -301,6 +301,16 @@ class Stage:
 
         self.world.nodes[name].ask(lose)
 
+    def corrupt(self, shard: ShardId, name: NodeId) -> None:
+        """Make a replica report a corrupt checkpoint. Its data stays readable."""
+
+        def report(core: NodeCore, now_ms: float) -> None:
+            replica = core.replicas[shard]
+            replica.found_unreadable("asked for by the simulation", core._turn)
+            core.replica_changed(replica, now_ms)
+
+        self.world.nodes[name].ask(report)
+
     def break_code(self, shard: ShardId, name: NodeId) -> None:
         """Halt a replica until its node restarts, as if it could not load the code of its documents."""
 

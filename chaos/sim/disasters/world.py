@@ -27,7 +27,7 @@ from cluster.documents.meter import METER
 from cluster.documents.runaways import Runaway
 from cluster.errors import ApplyHalted, ClusterError
 from cluster.gossip.config import GossipConfig
-from cluster.ids import NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.node.poison import ENDINGS_TO_SUSPECT
 from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.model.entries import LogCommand
@@ -76,6 +76,8 @@ class HaltingNode(SimulatedNode):
         if (self.name, halting_number(command)) in world.raising:
             world.raising.remove((self.name, halting_number(command)))
             raise PlannedError
+        if shard == SYSTEM_SHARD and index > world.system_halts.get(self.name, index):
+            raise ApplyHalted("the node is out of memory (asked for by the simulation)")
         halt = world.halts.get(halting_number(command))
         if halt is None or (halt.nodes is not None and self.name not in halt.nodes):
             return
@@ -121,6 +123,7 @@ class DisasterWorld(World):
     """The simulated world of a disaster run. It omits the checkers that assume that a majority always survives.
 
     halts: the fault to inject for each command number.
+    system_halts: for each node, the index after which any command halts its replica of the system shard.
     endings: for each node, how often each command has killed its process.
     runaways: for each command number, the running time on each node as a multiple of the time limit. On unlisted nodes the
     command never finishes.
@@ -137,6 +140,7 @@ class DisasterWorld(World):
         if self.plan.steps:  # a recovery waits until gossip has declared the lost nodes dead
             self.gossip_config = GossipConfig(suspicion_multiplier=1, suspicion_multiplier_max=1)
         self.halts: dict[int, Halt] = {}
+        self.system_halts: dict[NodeId, LogIndex] = {}
         self.runaways: dict[int, dict[NodeId, float]] = {}
         self.runaways_run: set[tuple[NodeId, int]] = set()
         self.raising: set[tuple[NodeId, int]] = set()

@@ -9,6 +9,8 @@ recovery. A split among them therefore sees that this replica is a survivor and 
 does not block the recovery command.
 
 A stopped replica of an ancestor on this node can take the place of the archive. It is only read.
+
+Invariant: a base is installed only by the order that began it, and only if all of its checkpoints were written.
 """
 
 from __future__ import annotations
@@ -59,10 +61,12 @@ class BasePoint:
 class _Staged:
     """The log entries that are buffered in memory until a replica's incoming base is installed.
 
+    order: the order that began the base.
     lines: the number of each timeline that begins within these entries, keyed by its first index.
     """
 
     replica: ShardReplica
+    order: ShardRecovery
     runs: list[Run] = field(default_factory=list)
     lines: dict[LogIndex, int] = field(default_factory=dict)
 
@@ -93,7 +97,8 @@ class ArchivedReplicas:
     def begin(self, order: ShardRecovery, continuation: Continuation, now_ms: float) -> None:
         """Prepare to receive the checkpoints of a base, creating a replica if there is none.
 
-        Raises StaleConfiguration if this node cannot create the replica yet, or has newer data than the base and its entries.
+        Raises StaleConfiguration if this node cannot create the replica yet, has newer data than the base and its entries, or
+        is already receiving checkpoints for an equal order.
         """
         context = self._context
         if not context.barred:
@@ -108,8 +113,11 @@ class ArchivedReplicas:
         if order.shard not in context.replicas:
             raise StaleConfiguration(f"node {context.node} cannot create a replica of shard {order.shard} yet")
         replica = self._replica(order.shard, order.vacated, now_ms)
+        # The calls of two commands with equal orders are indistinguishable. A rerun differs in its timeline number.
+        if self._is_loading(replica, order) and (partial := replica.stored.partial) is not None and partial.after:
+            raise StaleConfiguration(f"another command is loading shard {order.shard} on {context.node}")
         replica.stored.begin(LogIndex(0), context.turn)
-        self._staged[order.shard] = _Staged(replica)
+        self._staged[order.shard] = _Staged(replica, order)
 
     def write(self, order: ShardRecovery, records: list[Piece], now_ms: float) -> None:
         """Store the next checkpoints of the base. Raises InvalidName unless they sort after the earlier ones."""
@@ -125,19 +133,18 @@ class ArchivedReplicas:
     def install(self, order: ShardRecovery, continuation: Continuation, base: BasePoint, now_ms: float) -> None:
         """Replace the replica's state, log and history with the base and the staged entries. It reopens after the next write.
 
-        Raises StaleConfiguration, and changes nothing, if the staged entries do not match `base` or the replica has newer data
-        than `continuation`.
+        Raises StaleConfiguration, and abandons the base, if the staged entries do not match `base` or the replica has newer
+        data than `continuation`.
         """
         replica, turn, held = self._receiving(order, now_ms), self._context.turn, self._held
+        record, staged = held.records[order.shard], self._staged.pop(order.shard)
         self._survivors.check_covered([continuation])
-        record, staged = held.records[order.shard], self._staged_for(order.shard)
         lost = ReplicaId(max(record.highest, highest_of(replica.raft.configuration), order.replica) + 1)
         places = ((replica.replica, replica.node), (lost, min(self._context.barred)))
         forks, lines = base.lineage.forks, base.lineage.lines
         configuration = Configuration((lost,), (replica.replica,), (), lost, places, forks, lines, base.index, loaded=True)
         runs = _following(base, staged, configuration)
         term = Term(max(replica.raft.term, base.term, *[run.term for run in runs]) + 1)  # it may have voted in its term
-        del self._staged[order.shard]
         replica.stored.write([], base.through, turn)
         held.stop(order.shard)
         # The history may be from another timeline, or contain since-erased documents.
@@ -217,10 +224,17 @@ class ArchivedReplicas:
             raise StaleConfiguration(f"node {self._context.node} is not receiving a base of shard {shard}")
         return staged
 
+    def _is_loading(self, replica: ShardReplica, order: ShardRecovery) -> bool:
+        """Whether this order has begun the replica's latest base. Beginning a base discards all earlier checkpoints."""
+        staged = self._staged.get(order.shard)
+        return staged is not None and staged.replica is replica and staged.order == order
+
     def _receiving(self, order: ShardRecovery, now_ms: float) -> ShardReplica:
         replica = self._replica(order.shard, order.vacated, now_ms)
-        if replica.stored.partial is None:
-            raise StaleConfiguration(f"node {replica.node} is not receiving a base of shard {order.shard}")
+        if replica.stored.partial is None or not self._is_loading(replica, order):
+            raise StaleConfiguration(f"node {replica.node} is not receiving a base of shard {order.shard} from this command")
+        if replica.health.failed:  # its writes are dropped
+            raise StaleConfiguration(f"shard {order.shard} has stopped on {replica.node} after {replica.health.failed}")
         return replica
 
     def _replica(self, shard: ShardId, vacated: tuple[NodeId, ...], now_ms: float) -> ShardReplica:

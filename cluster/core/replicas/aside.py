@@ -108,6 +108,10 @@ class ReservesAside:
             self._salvages[shard] = self._read_salvage(keys.aside(shard), aside.reserve.first)
         return self._salvages[shard]
 
+    def is_corrupt(self, shard: ShardId) -> bool:
+        """Whether a reserve is set aside from which no recovery can continue."""
+        return isinstance(self.salvage(shard), Unsalvageable)
+
     def found_unreadable(self, shard: ShardId, why: str) -> None:
         """Mark a reserve as corrupt, so that no recovery continues from it."""
         known = self.salvage(shard)

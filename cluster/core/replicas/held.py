@@ -19,7 +19,7 @@ from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.placement.recovery_sources import skips_terms
 from cluster.raft.messages import Configuration
 from cluster.shard.persistence.snapshot import erase_stored
-from cluster.shard.persistence.split_data import forget_staged
+from cluster.shard.persistence.split_data import NO_HEIR, forget_staged
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import Child
 from cluster.shardmap.hashing import Interval
@@ -71,6 +71,10 @@ class HeldReplicas:
         """
         self.suspended: set[ShardId] = set()
         """The replicas in `reopening` that stay stopped while their data is copied aside."""
+        self._parents: dict[ShardId, set[ShardId]] = {}
+        """For each child, the shards that have begun to hand over its history. They may have finished or stopped since."""
+        for replica in self._replicas.values():
+            self.note_handover(replica)
         for shard, record in records.items():
             self._liveness.floor_term(shard, record.term)
             self._index(record)
@@ -93,6 +97,16 @@ class HeldReplicas:
     def reserved(self) -> list[Shard]:
         """The shards of which this node has a reserve, in place or set aside, with the reserves' hash ranges."""
         return [each.shard for each in (*[each.reserve for each in self.aside.values()], *self.reserves.values())]
+
+    def note_handover(self, parent: ShardReplica) -> None:
+        """Index a replica for `parents_of`, if it has history to hand over."""
+        if (child := heir_of(parent)) is not None:
+            self._parents.setdefault(child, set()).add(parent.id)
+
+    def parents_of(self, child: ShardId) -> list[ShardReplica]:
+        """Return the running replicas that have history to hand over to a shard."""
+        parents = map(self._replicas.get, sorted(self._parents.get(child, ())))
+        return [each for each in parents if each is not None and heir_of(each) == child]
 
     def has_unsettled(self) -> bool:
         """Whether this disk may hold documents or entries that the checkpoints of the running replicas do not reflect."""
@@ -201,6 +215,12 @@ class HeldReplicas:
         for child in children:
             if child not in self.records and child not in staged:
                 forget_staged(child, self._turn.batch)
+
+
+def heir_of(parent: ShardReplica) -> ShardId | None:
+    """Return the child to which a replica has yet to hand over history, if any."""
+    leaving = parent.stored.leaving
+    return None if leaving is None or leaving.heir.shard == NO_HEIR else leaving.heir.shard
 
 
 def halted_at(replica: ShardReplica) -> LogIndex:

@@ -66,7 +66,7 @@ class Vacancy(Enum):
     PENDING = auto()
     """A stopped copy of the child has to be moved first."""
     TAKEN = auto()
-    """A lost replica of the child stays in place, because a recovery can continue from it or from its reserve."""
+    """A stopped copy of the child stays in place, because a recovery can continue from it, or a reserve is aside already."""
 
 
 class ReplicaLifecycle:
@@ -180,21 +180,34 @@ class ReplicaLifecycle:
         if shard in self._held.lost:  # the invitation may be the first sign of the recovery
             self._reserves.keep(shard, item.term)
         # After two recoveries, the earlier reserve may be the better one. The plan has named the other.
-        if shard not in self._held.reserves or self._survivors.prefers_aside(shard):
+        if shard not in self._held.reserves or self._keeps_aside(shard):
             return False
         # The earlier reserve would be overwritten. If a split-off shard still depends on it, the invitation has to wait.
         if not self._reserves.is_aside_needed(shard, max(record.shard.end, item.shard.end)):
             self._aside.set_aside(shard)
         return True
 
+    def _keeps_aside(self, shard: ShardId) -> bool:
+        """Whether the reserve that is set aside is kept, rather than the one in place."""
+        return self._survivors.prefers_aside(shard) or (self._aside.is_corrupt(shard) and self._ends_at_split(shard))
+
+    def _ends_at_split(self, shard: ShardId) -> bool:
+        """Whether a stopped child has only the state that its split gave it. See `Reserves.delays_split`."""
+        record, salvage = self._held.records[shard], self._lost_logs.salvage(shard)
+        if salvage is None or not record.first.voters or record.first.loaded:
+            return False
+        return max(salvage.saved, salvage.last_index if isinstance(salvage, Salvage) else 0) <= record.shard.configured
+
     def vacate(self, shard: ShardId) -> Vacancy:
-        """Start to set aside a stopped copy whose place a split needs. Of two reserves, the better one is kept."""
+        """Start to set aside a stopped copy whose place a split needs. It displaces neither a better nor a corrupt reserve."""
         if self._aside.is_returning(shard):
             return Vacancy.PENDING
         if shard not in self._held.reserves:
             return self._vacate_lost(shard)
-        if self._survivors.prefers_aside(shard):
+        if self._keeps_aside(shard):
             self._held.erase_reserve(shard)
+        elif self._aside.is_corrupt(shard):
+            return Vacancy.TAKEN
         elif not self._reserves.is_aside_needed(shard, self._held.records[shard].shard.end):
             self._aside.set_aside(shard)
         return Vacancy.PENDING
@@ -203,8 +216,10 @@ class ReplicaLifecycle:
         salvage = self._lost_logs.salvage(shard)
         if salvage is None or (isinstance(salvage, Salvage) and not salvage.last_index):
             return Vacancy.FREE
-        # As a second reserve it would be erased, although no plan has named it.
-        if (isinstance(salvage, Salvage) and salvage.configuration.voters) or self._survivors.prefers_aside(shard):
+        if isinstance(salvage, Salvage) and salvage.configuration.voters:
+            return Vacancy.TAKEN
+        # One of two reserves would be erased, although no plan has named it.
+        if self._survivors.prefers_aside(shard) or self._aside.is_corrupt(shard):
             return Vacancy.TAKEN
         self._reserves.keep_lost(shard)
         return Vacancy.PENDING

@@ -301,6 +301,16 @@ class QuorumRecovery:
         self._held.open_again(shard)
         return True
 
+    def restart_failed(self, shard: ShardId) -> bool:
+        """Reopen a replica that an exception has stopped, so that it can store a base. Returns whether there is one."""
+        replica = self._replicas.get(shard)
+        if replica is None or not replica.health.failed:
+            return False
+        self._held.stop(shard)
+        self._held.save(self._held.records[shard])  # a replica reopens only after a write
+        self._held.open_again(shard)
+        return True
+
     def dropped_by(self, order: ShardRecovery) -> list[int]:
         """Return the first hash of each range that the replica may delete once it is recovered.
 
@@ -333,6 +343,11 @@ class QuorumRecovery:
     def is_moving(self, shard: ShardId) -> bool:
         """Whether a reserve of this shard is being set aside or moved back."""
         return self._aside.is_moving(shard)
+
+    def is_erasing(self, shard: ShardId) -> bool:
+        """Whether `recover` must wait for the deletion of the history that a base has replaced."""
+        replica = self._replicas.get(shard)
+        return replica is not None and replica.stored.has_stale_history and not replica.health.failed
 
     def is_ending(self, shard: ShardId, line: int) -> bool:
         """Whether this node has accepted a plan that ends this timeline of a shard."""
@@ -387,7 +402,8 @@ class QuorumRecovery:
         """Make this node's replica the only voter of its shard. Repeating the same order has no effect.
 
         Changes nothing if it raises: NoReplica; QuorumStands if the shard has a majority without the fenced nodes;
-        NothingSurvives if the replica is unusable; or StaleConfiguration if its log does not end at the planned entry.
+        NothingSurvives if the replica is unusable; or StaleConfiguration if its log does not end at the planned entry, or
+        while `is_erasing`.
         """
         record = self._held.records.get(order.shard)
         if record is not None and record.replica == order.replica:
@@ -405,6 +421,8 @@ class QuorumRecovery:
                 "must be planned again",
                 index=now.last_index,
             )
+        if replica.stored.has_stale_history:
+            raise StaleConfiguration(f"{self._node} is still deleting the earlier history of shard {order.shard}")
         if order.replica <= now.highest or order.term <= now.term:
             raise InvalidRequest("a recovered shard must have a new replica id and a later term")
         replica.raft.configuration.lineage.check_next(order.line)

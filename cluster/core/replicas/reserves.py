@@ -33,7 +33,7 @@ from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.placement.recovery_sources import skips_terms
 from cluster.raft.configuration import members_of
-from cluster.shard.persistence.split_data import NO_HEIR
+from cluster.shard.persistence.split_data import NO_HEIR, SplitStaging
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage
 from cluster.shardmap.map import Shard
@@ -88,8 +88,8 @@ class Reserves:
         A stopped parent hands nothing over, and a parent deletes the history of a stopped child.
         """
         return any(
-            shard in (parent.id, child) and self._held.records[child].replica != NO_REPLICA
-            for parent in self._replicas.values()
+            self._held.records[child].replica != NO_REPLICA
+            for parent in (self._replicas[shard], *self._held.parents_of(shard))
             if (leaving := parent.stored.leaving) is not None and (child := leaving.heir.shard) != NO_HEIR
             if child in self._held.records and not (leaving.waits or parent.health.damaged or parent.health.failed)
         )
@@ -119,6 +119,19 @@ class Reserves:
         if not isinstance(copied, Salvage) or (copied.last_term, copied.last_index) != log_end:
             reserve = replace(record, replica=NO_REPLICA, lost=record.replica, why=_WHY, reserve=True)
             self._aside.copy_aside(replace(reserve, term=max(record.term, term), halted_at=halted_at(replica)))
+
+    def delays_split(self, parent: ShardReplica, staging: SplitStaging) -> bool:
+        """Copy a parent aside before it splits beside a corrupt reserve of the child. Returns whether the split must wait.
+
+        The parent may have the last intact copy of the range. The child cannot keep that copy, because the corrupt reserve is
+        newer and is not displaced. An existing reserve of the parent is not displaced either.
+        """
+        if parent.id in self._held.aside or not self._aside.is_corrupt(staging.split.child):
+            return False
+        if not staging.awaited:
+            return not parent.serves  # a leader may have yet to propose the split
+        self.preserve(parent.id, staging.split.at, parent.raft.term)
+        return parent.id in self._held.aside
 
     def is_aside_needed(self, shard: ShardId, end: int) -> bool:
         """Return whether the reserve that is set aside has hashes from `end` onward that lack a second copy."""
@@ -168,8 +181,11 @@ class Reserves:
 
     def _is_replicated(self, reserve: Held) -> bool:
         """Whether the shard, and every shard split off it since, has a second voter with a complete copy."""
-        own = self._router.map.get(reserve.shard.shard)
-        if own is not None and any(place.replica == reserve.lost for place in own.replicas):
+        own, original = self._router.map.get(reserve.shard.shard), self._held.records[reserve.shard.shard]
+        if original.replica == reserve.lost:
+            if original.shard.end == reserve.shard.end:
+                return False  # the replica that was copied has yet to be recovered or to split
+        elif own is not None and any(place.replica == reserve.lost for place in own.replicas):
             return False  # the map predates the recovery
         shards = self._heirs(reserve.shard)
         return bool(shards) and all(map(self._has_second_copy, shards))

@@ -23,6 +23,7 @@ from cluster.core.context import CoreContext
 from cluster.core.divergence.detector import DivergenceDetector
 from cluster.core.replicas.held import HeldReplicas
 from cluster.core.replicas.lifecycle import Vacancy
+from cluster.core.replicas.reserves import Reserves
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild, SplitLeftovers, SplitStaging
@@ -54,6 +55,7 @@ class SplitExecutor:
         self,
         context: CoreContext,
         held: HeldReplicas,
+        reserves: Reserves,
         locate: Callable[[ShardId], NodeId | None],
         report: Callable[[Split, ShardReplica, float], None],
         divergences: DivergenceDetector,
@@ -68,6 +70,7 @@ class SplitExecutor:
         self._work_for = context.work_for
         self._contain = context.contain
         self._held = held
+        self._reserves = reserves
         self._locate = locate
         self._report = report
         self._vacate = vacate
@@ -140,6 +143,7 @@ class SplitExecutor:
         if leaving is None or self._erasing.get(replica.id) is leaving:
             return
         self._erasing[replica.id] = leaving
+        self._held.note_handover(replica)
         self._waiting.discard(replica.id)
         self._divergences.reset(replica)
         self._divergences.reports.divided(replica, leaving.heir.shard)
@@ -208,6 +212,8 @@ class SplitExecutor:
         with self._work_for(replica):
             if record is not None and record.replica:
                 self._yield_to_loaded(replica, staging, now_ms)
+            elif self._reserves.delays_split(replica, staging):
+                return
             elif (vacancy := self._vacate(staging.split.child)) is Vacancy.TAKEN:
                 self._supersede(replica, staging, now_ms)
             elif vacancy is Vacancy.FREE and not self._awaits_erasure(replica, staging.split):
@@ -263,6 +269,10 @@ class SplitExecutor:
         if replica is None or leaving is None:
             del self._erasing[shard]
             self._given.pop(shard, None)
+            return
+        if replica.stored.has_stale_history and not replica.health.failed:
+            with self._work_for(replica):
+                replica.stored.erase_stale_history(shard, self._turn.batch)
             return
         # a failed child could not write
         if replica.health.damaged or any(each.health.failed for each in self._replicas.values()):

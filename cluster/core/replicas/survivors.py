@@ -208,8 +208,8 @@ class Survivors:
     def _inherits_history(self, child: ShardReplica) -> bool:
         """Whether a local parent is handing over this child's history, and is an only voter, so that no recovery removes it."""
         return any(
-            leaving.heir.shard == child.id and each.serves and not (leaving.damaged or each.health.damaged)
-            for each in self._replicas.values()
+            each.serves and not (leaving.damaged or each.health.damaged)
+            for each in self._held.parents_of(child.id)
             if (leaving := each.stored.leaving) is not None and each.raft.configuration.voters == (each.replica,)
         )
 

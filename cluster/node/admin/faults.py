@@ -56,7 +56,31 @@ async def list_halted(context: AdminContext, request: Row) -> Row:
         }
         for shard, lost in core.lost.items()
     ]
-    return {"halted": [*rows, *parked_rows(core), *_lagging(context)], "frozen": await frozen_documents(core)}
+    return {
+        "halted": [*rows, *parked_rows(core), *_lagging(context)],
+        "logs": list(_log_rows(core)),
+        "frozen": await frozen_documents(core),
+    }
+
+
+def _log_rows(core: NodeCore) -> Iterator[Row]:
+    """Yield the bounds of the log of each replica whose shard may be blocked (`cluster.overview.blocked_shards`)."""
+    for replica in core.replicas.values():
+        if not replica.health.may_vote:  # its Raft state may be inconsistent
+            continue
+        raft = replica.raft
+        last_term = raft.term_of(raft.last_index)
+        if replica.health.cause or raft.leader is None or last_term < raft.term:
+            nodes = dict(raft.configuration.places)
+            yield {
+                "shard_id": replica.id,
+                "snapshot_term": raft.snapshot.term,
+                "snapshot_index": raft.snapshot.index,
+                "last_term": last_term,
+                "last_index": raft.last_index,
+                "voters": [nodes[each] for each in raft.configuration.voters],
+                "outgoing": [nodes[each] for each in raft.configuration.outgoing],
+            }
 
 
 def _kind_of(core: NodeCore, replica: ShardReplica) -> str:

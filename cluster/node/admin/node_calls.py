@@ -58,7 +58,7 @@ ADDED: Final = {
         "safety_copies_until_ms": 3,
     },
     "ListNodes": {"nodes.vitals.files_short": 2, "routers": 3},
-    "ListHalted": {"halted.kind": 3, "frozen": 3},
+    "ListHalted": {"halted.kind": 3, "frozen": 3, "logs": 3},
     "SetMaintenance": {"maintenance.host": 3},
     "ChangeStanding": {"nodes": 3},
     "PoisonCommand": {"pending": 3, "epoch": 3},
@@ -97,6 +97,7 @@ ADDED: Final = {
         "other_copies": 3,
         "recorded_replica_id": 3,
         "codes": 3,
+        "no_room": 3,
     },
 }
 """For each method, the response fields that older releases do not know, with the `ANSWERS` version that added each. Dots

@@ -55,6 +55,7 @@ async def survey_replicas(context: AdminContext, request: Row) -> Row:
         "peers": sorted(survey.peers | (listed - {survey.node})),
         "agreed": [_continuation_row(each) for each in survey.agreed],
         "other_copies": [_replica_row(replica) for replica in survey.other_copies],
+        "no_room": context.core.files.no_room,
         "codes": [code_hash for code_hash in request.get("codes", ()) if _has_bundle(context, code_hash)],
         "evidence": None if request.get("archive") is None else _evidence_row(context, request["archive"]),
     }
@@ -183,6 +184,7 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
         raise InvalidRequest(f"the request must include the `continuation` field for shard {order.shard}")
     continuation = _continuation_of(request["continuation"])
     if request["first"]:
+        await _restart_failed(context, order.shard)
         await _revive(context, order.shard, order.vacated)  # the old state is kept until the base is complete
         await _preserve(context, order, order.end)
         await _set_aside_corrupt(context, order)
@@ -225,6 +227,13 @@ async def append_archived(context: AdminContext, request: Row) -> Row:
         context.core.archived_replicas.append(shard, recovered, run, context.monotonic_ms(), vacated, line)
         await make_durable(context)
     return {}
+
+
+async def _restart_failed(context: AdminContext, shard: ShardId) -> None:
+    recovery = context.core.recovery
+    if recovery.restart_failed(shard):
+        await make_durable(context)
+        await wait_until(lambda: recovery.is_settled)
 
 
 async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, ...]) -> None:
@@ -275,6 +284,7 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
     """
     core, recovery = context.core, _own_recovery(context, request)
     await _revive(context, recovery.shard, recovery.vacated)
+    await wait_until(lambda: not core.recovery.is_erasing(recovery.shard))
     if deleted := core.recovery.dropped_by(recovery):
         await _preserve(context, recovery, min(deleted))
     core.recovery.recover(recovery, context.monotonic_ms())

@@ -42,6 +42,8 @@ from cluster.storage.records import NOT_WAITING, RecordStore, Waiting, erase_rec
 
 Piece = tuple[bytes, bytes]
 """The stored name and body of a checkpoint or a history row."""
+ERASED_MAX = 256
+"""The number of documents that one slice examines when the history from before a base is deleted."""
 _YES = b"\x01"
 
 
@@ -106,6 +108,7 @@ class StoredShard:
         "_log",
         "_programs",
         "_records",
+        "_stale_after",
         "asked_in_vain",
         "damaged",
         "history_arrivals",
@@ -139,6 +142,7 @@ class StoredShard:
         self.inherits_until_ms = 0.0
         self.damaged = self._load_damage()
         self.leaving = self._load_leaving()
+        self._stale_after: DocumentId | None = None
         self._cut = self._load_cut()
         self.old_history = OldHistory(cache, history) if self._cut else None
 
@@ -255,13 +259,41 @@ class StoredShard:
     def erase_own_history(self, shard: ShardId, end: int, batch: Batch) -> None:
         """Delete the history before a base replaces the hashes up to `end`, but keep the rows that a child has yet to inherit.
 
-        If those cannot be kept, the handover is cancelled, because its completion would mark the child's history as complete.
+        During a handover, this deletes only the first slice. `erase_stale_history` deletes the rest.
         """
+        if self.leaving is None or end > self._cache.interval[1]:
+            self._erase_all_history(shard, batch)
+        else:
+            self._stale_after = None
+            self._erase_slice(shard, max(self._cache.interval[1], self.leaving.heir.stale_end), batch)
+
+    @property
+    def has_stale_history(self) -> bool:
+        """Whether history from before a base remains. No entry may be applied meanwhile, or its rows would be deleted too."""
+        return self.leaving is not None and self.leaving.heir.stale_end > 0
+
+    def erase_stale_history(self, shard: ShardId, batch: Batch) -> None:
+        """Delete the next slice of the history from before a base. After a restart, the scan starts over."""
+        assert self.leaving is not None, "only a handover delays the deletion"
+        self._erase_slice(shard, self.leaving.heir.stale_end, batch)
+
+    def _erase_slice(self, shard: ShardId, end: int, batch: Batch) -> None:
+        leaving = self.leaving
+        assert leaving is not None, "only a handover delays the deletion"
+        try:
+            after = self._history.delete_except(batch, lambda each: key_hash(*each) >= end, self._stale_after, ERASED_MAX)
+        except StorageDamaged:
+            self._erase_all_history(shard, batch)
+            return
+        self._stale_after, stale_end = after, 0 if after is None else end
+        if stale_end != leaving.heir.stale_end:
+            leaving.heir = msgspec.structs.replace(leaving.heir, stale_end=stale_end)
+            self._records.put_transfer_note(batch, keys.SHARD_LEAVING, msgspec.msgpack.encode(leaving.heir))
+
+    def _erase_all_history(self, shard: ShardId, batch: Batch) -> None:
+        """Delete every row, and cancel any handover, because its completion would mark the child's history as complete."""
         if self.leaving is not None:
-            if end <= self._cache.interval[1]:
-                with suppress(StorageDamaged):
-                    self._history.delete_except(batch, lambda document: not self._cache.owns(*document))
-                    return
+            self.leaving = self._records.interval = None
             self._records.put_transfer_note(batch, keys.SHARD_LEAVING, None)
         erase_history(shard, batch)
 

@@ -18,13 +18,15 @@ from cluster.raft.lineage import LINES_PROTOCOL_VERSION
 from cluster.shard.model.cluster_metadata import ClusterMetadata, Isolated
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.map import MapState, Placement
-from cluster.shardmap.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Recovery
+from cluster.shardmap.recoveries import RECOVERIES_KEPT_MAX, RecoveredShard, Recovery, recorded_system_fork
 
 REASON_CHARACTERS_MAX = 1_000
 VERSIONS_SKIPPED = 1_000_000
 """An upper bound on the versions that a lost majority of the system shard can have committed without the survivor. Skipping
 this many makes every node accept the recovered shard's next version as newer.
 """
+SYSTEM_RECORD_SEMANTICS = 4
+"""The first log version that never drops the record of the system shard's last recovery."""
 
 Number = Annotated[int, Meta(ge=0, le=(1 << 53) - 1)]
 
@@ -90,8 +92,16 @@ def decide(request: Recover, now: ClusterMetadata, now_ms: int) -> ClusterMetada
         nodes=registry.without(now.nodes, registered, now_ms),
         shard_map=_moved(now.shard_map, rows, skipped) if now.shard_map is not None else None,
         isolated=_still_there(now.isolated, rows),
-        recoveries=(*now.recoveries, kept)[-RECOVERIES_KEPT_MAX:],
+        recoveries=_trimmed((*now.recoveries, kept), now.semantics),
     )
+
+
+def _trimmed(recoveries: tuple[Recovery, ...], semantics: int) -> tuple[Recovery, ...]:
+    """Drop the oldest record of a full log. The system shard's last recovery stays, or it would count as unfinished."""
+    newest = recoveries[-RECOVERIES_KEPT_MAX:]
+    if semantics >= SYSTEM_RECORD_SEMANTICS and recorded_system_fork(recoveries) and not recorded_system_fork(newest):
+        return recoveries[0], *newest[1:]
+    return newest
 
 
 def _above(now: ClusterMetadata, request: Recover) -> ClusterMetadata:

@@ -73,6 +73,7 @@ FOUND = {
     7920142: "a corrupt voter ruled out a recovery, although the other survivor needed a snapshot that it could not send",
     7923071: "a recovered parent's stale copy replaced a surviving child with a corrupt base, without `--skip-unreadable`",
     7923134: "after a recovered parent split again, `--latest` dropped the reshipped entries from an earlier child's range",
+    7930118: "the simulated operator ignored the reported loss of a child that had survived its parent's recovery",
 }
 """The regression seeds, each with the bug that it found."""
 

@@ -12,6 +12,7 @@ import pytest
 from chaos.sim.bare_admin import run_command
 from cluster.core.node_metadata import Held, Phase
 from cluster.core.replicas.reserves import Reserves
+from cluster.core.replicas.splits import SplitExecutor
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, Term
 from cluster.overview.recovery import RecoveryInterrupted
 from cluster.raft.messages import Configuration
@@ -96,7 +97,7 @@ def test_a_reserve_of_a_shard_that_the_map_has_lost_waits_for_the_owner_of_its_f
     shards = Shard(0, 0, 0, 1, voters), Shard(1, 0, 200, 1, voters), Shard(3, 200, HASH_SPACE, 1, voters)
     context = Mock(barred=set(), router=Mock(map=ShardMap(MapState(1, 9, shards))))
     reserve = Held(Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 1, lost=5, reserve=True)
-    held = Mock(reserves={2: reserve}, aside={}, reserved=[reserve.shard])
+    held = Mock(records={2: reserve}, reserves={2: reserve}, aside={}, reserved=[reserve.shard])
     Reserves(context, held, Mock(), Mock(is_confirmed=lambda shard: shard.shard in confirmed)).release()
     assert held.erase_reserve.called == is_erased
 
@@ -258,3 +259,21 @@ def test_a_log_is_not_cut_at_an_entry_that_was_intact_when_the_plan_was_made() -
     with pytest.raises(RecoveryInterrupted):
         run_command(work.carry_out(plan, "a test", lambda step: None), world.run)
     assert node.engine.get(Family.LOG, keys.log_entry(SHARD, last)) is not None
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_handover_is_found_without_scanning_the_replicas(restarts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    world, _ = tallies(KEY, nodes=1, shards=1, replication_factor=1)
+    node, child = world.leader(KEY), SHARD + 1
+    monkeypatch.setattr(SplitExecutor, "_erase", lambda *_: None)
+    world.tell_system_at(node.name, "split", {"shard": SHARD, "at": HASH_SPACE // 2})
+    world.run_until(lambda: child in node.core.replicas)
+    if restarts:
+        restart(world)
+    reserves, replicas = node.core.recovery._reserves, node.core.replicas
+    lookups = Mock(spec=["get", "__getitem__"], get=replicas.get, __getitem__=Mock(side_effect=replicas.get))
+    for owner in (reserves, node.core._held):
+        monkeypatch.setattr(owner, "_replicas", lookups)
+    assert set(filter(reserves._is_in_handover, replicas)) == {SHARD, child}
+    monkeypatch.undo()
+    world.run_until(lambda: not any(map(reserves._is_in_handover, replicas)))
