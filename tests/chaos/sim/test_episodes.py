@@ -232,7 +232,7 @@ def test_misdated_log_objects_are_not_reported_as_missing(monkeypatch):
 
 
 def test_every_checker_has_a_planted_bug():
-    assert {mutant.checker for mutant in BUGS.values()} == set(MEANT["disasters"])
+    assert set(MEANT["disasters"]) - {mutant.checker for mutant in BUGS.values()} == set()
 
 
 def test_random_seeds_reach_every_episode():

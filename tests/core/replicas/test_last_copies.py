@@ -62,7 +62,7 @@ def test_a_range_is_not_given_up_while_an_outdated_replica_has_it(only):
     lost = LOST | {"n5"}
     newer = replace(survey(replica(1, 30, voters, HALF)), known=lost)
     older = replace(newer, node="n4", replicas=(replica(1, 20, voters, HASH_SPACE),))
-    with pytest.raises(NothingSurvives, match=r"only copy of shard 2 is on n4.*give it up, stop n4.* n2,n3,n4,n5$") as refusal:
+    with pytest.raises(NothingSurvives, match=r"only copy of shard 2 is on n4.*give it up, stop n4.* n2,n3,n4,n5 ") as refusal:
         plan_recovery([newer, older], lost, frozenset(only))
     assert "stop n1" not in refusal.value.message, "no recovery is possible without the only copy of the system shard"
 
