@@ -16,10 +16,12 @@ strikes.py             injects the random disasters
 composer.py            performs the steps of a composed run
 stops.py               stops replicas during a composed run
 episodes.py            the registry of episodes, and the basic ones
+ancestor_episodes.py   episodes in which a plan compares a position in a child's log with one in its parent's
 archive_episodes.py    episodes in which the archive keeps its ID but loses data
 base_episodes.py       episodes in which a base counts as complete, but a restore needs more
 copy_episodes.py       episodes in which only a replica of the parent shard has a child's range
 election_episodes.py   episodes in which voters could elect a leader beside a recovered shard
+erasure_episodes.py    episodes in which a survivor ships an old erasure again
 expiry_episodes.py     episodes in which documents with `delete_after` outlive a disaster
 file_episodes.py       episodes in which a large file could be erased or left out of the archive
 history_episodes.py    episodes in which a recovery leaves one copy of some command history

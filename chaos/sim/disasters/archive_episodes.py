@@ -31,17 +31,20 @@ from cluster.node.object_store import ObjectStore
 from cluster.node.retention import judged
 from cluster.overview.calls import Place
 from cluster.overview.recovery import Recovery
+from cluster.raft.configuration import voters_of
 from cluster.restore.catalog import read_catalog
 from cluster.restore.restore import draft_restore, plan_restore
 from cluster.restore.verify import verify
 from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.divergence import Remedy
+from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage.bundles import BundleStore, bundle_hash
 from cluster.storage.files import PART_BYTES
 from cluster.storage.memory import MemoryEngine
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
+    from cluster.restore.restore_source import Base
 
 N1, N2, N3 = (NodeId(f"n{number}") for number in range(1, 4))
 FIRST = ShardId(1)
@@ -213,7 +216,7 @@ async def packs_of_another_history(stage: Stage) -> None:
     copy, cluster = dict(world.stores.bucket.objects), world.machines.cluster.hex()
     for name in store.names(PACKS):
         world.stores.bucket.objects[f"{cluster}/{name}"] = encode_pack(cluster, 1, name, Pack([], []))
-    _run_retention_days_later(stage)
+    run_retention_days_later(stage)
     try:
         _restored(stage)
     except ArchiveDamaged as error:
@@ -351,7 +354,7 @@ async def old_file_named_again(stage: Stage) -> None:
     world.archives.exchanged(emptied=False)
     await stage.complete_archive()
     await stage.ship()
-    _run_retention_days_later(stage)
+    run_retention_days_later(stage)
     if not verify(world.stores.archive_of(world.machines.cluster)).files:
         raise Violation("archives", "retention has deleted a file that a document names")
 
@@ -362,7 +365,7 @@ async def file_ahead_of_log(stage: Stage) -> None:
     hold = (await stage.leader(FIRST)).core.replicas[FIRST].archive
     assert hold is not None, "the episode has an archive"
     hold.since_ms -= 3 * DAY_MS
-    _run_retention_days_later(stage)
+    run_retention_days_later(stage)
     await _resume_and_check_file(stage)
 
 
@@ -380,7 +383,7 @@ async def file_before_first_log(stage: Stage) -> None:
 
 async def _expire_file_in_covered_gap(stage: Stage) -> None:
     _flag_file_as_archived(stage)
-    _run_retention_days_later(stage)
+    run_retention_days_later(stage)
     named = (await stage.leader(FIRST)).core.replicas[FIRST].applied
     while any(stage.world.nodes[name].core.replicas[FIRST].raft.snapshot.index < named for name in (N1, N2, N3)):
         await stage.cut_log(FIRST)
@@ -405,7 +408,7 @@ async def file_of_unreadable_log(stage: Stage) -> None:
     await _resume_and_check_file(stage)
     logs = {path: body for path, body in objects.items() if path not in before and path.partition("/")[2].startswith(LOGS)}
     objects |= dict.fromkeys(logs, b"damaged")
-    _run_retention_days_later(stage)
+    run_retention_days_later(stage)
     objects |= logs
     if not verify(world.stores.archive_of(world.machines.cluster)).files:
         raise Violation("archives", "retention has kept an unreadable log object, but deleted the file that it references")
@@ -425,7 +428,7 @@ async def file_of_unreadable_base(stage: Stage) -> None:
     for name in store.names(BASES):
         if name not in before and name.endswith("/end"):
             _tear(stage, name)
-    _run_retention_days_later(stage)
+    run_retention_days_later(stage)
     if not store.names(FILES):
         raise Violation("archives", "retention has kept a base with a corrupt manifest, but deleted the file that it lists")
     world.stores.bucket.objects |= copy
@@ -507,7 +510,7 @@ async def abandoned_base_retained(stage: Stage) -> None:
     await stage.isolate(FIRST, on=N2)
     await until(lambda: bool(read_catalog(archive).abandoned))
     await stage.ship()
-    _run_retention_days_later(stage)
+    run_retention_days_later(stage)
     try:
         plan_restore(archive)
     except ArchiveDamaged as error:
@@ -560,10 +563,52 @@ async def repeated_fork_retained(stage: Stage) -> None:
     await _retain_without_base(stage)
 
 
+async def abandoned_child_retained(stage: Stage) -> None:
+    """A recovery abandons a child that has a base, and the split is repeated. Retention runs before the new child has one."""
+    world = stage.world
+    archive = world.stores.archive_of(world.machines.cluster)
+
+    def bases_of(shard: ShardId) -> list[Base]:
+        return [base for line in read_catalog(archive).lines.of(shard).values() for base in line.bases]
+
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    await stage.complete_archive()
+    stage.partition(N1)
+    abandoned = await stage.split(FIRST, HASH_SPACE // 2)
+    await until(lambda: bool(bases_of(abandoned)))
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.let_operator_work(lambda: len(voters_of(world.nodes[N1].core.replicas[FIRST].raft.configuration)) == 3)
+    await stage.elect(FIRST, N1)
+    await stage.write()
+    await stage.complete_archive()
+    stage.stall_uploads(N1, prefix=BASES)
+    child = await stage.split(FIRST, HASH_SPACE // 2)
+    other = next(node for _, node in world.nodes[N1].core.replicas[FIRST].raft.configuration.places if node != N1)
+    await stage.elect(FIRST, other)
+    while all(base.end.end == HASH_SPACE for base in bases_of(FIRST) if base.name.line):
+        await stage.write()
+        await stage.ship()
+    await stage.write()
+    await stage.ship()
+    assert not bases_of(child), "its leader cannot upload bases"
+    before = plan_restore(archive).pasts[child].last
+    run_retention_days_later(stage)
+    try:
+        past = plan_restore(archive).pasts.get(child)
+    except ArchiveDamaged as error:
+        raise Violation("archives", f"retention has deleted what shard {child} needs: {error.message}") from error
+    if past is None or past.last < before:
+        raise Violation("archives", f"retention has deleted what shard {child} needs, and a restore omits its commands")
+    stage.resume_uploads(N1)
+
+
 async def _retain_without_base(stage: Stage) -> None:
     await stage.write([KEY])
     await stage.ship()
-    _run_retention_days_later(stage)
+    run_retention_days_later(stage)
     try:
         plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster))
     except ArchiveDamaged as error:
@@ -583,7 +628,7 @@ async def damaged_base_retained(stage: Stage) -> None:
         await stage.ship()
     copy = dict(world.stores.bucket.objects)
     _tear(stage, base.name.records(0))
-    _run_retention_days_later(stage)
+    run_retention_days_later(stage)
     store.delete(base.name.end)
     try:
         plan_restore(archive)
@@ -713,7 +758,7 @@ def _store(stage: Stage) -> ObjectStore:
     return stage.world.stores.store.of(stage.world.machines.cluster.hex())
 
 
-def _run_retention_days_later(stage: Stage) -> None:
+def run_retention_days_later(stage: Stage) -> None:
     """Run retention as if `archive_days` plus three days had passed. No run lasts that long, so the cutoff is in the future.
 
     Expired log objects are emptied instead of deleted. Real retention never deletes such recent objects, so a restore would

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from chaos.sim import faults
 from chaos.sim.bounds import Bound
-from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, SMALL_BACKLOG, SMALL_LOGS, TINY_LOGS
+from chaos.sim.disasters.episodes import EPISODES, OLD_CODE, OLD_COMMANDS, SMALL_BACKLOG, SMALL_LOGS
 from chaos.sim.disasters.plan import (
     Action,
     ArchiveExchanged,
@@ -51,6 +51,7 @@ ONLY_VOTERS_LOST = 0.25
 """For seeds that begin with a lost majority, the probability that the survivor misses a split and a source is lost next."""
 ENTRY_BY_ENTRY = Bound("core.archiving.logs", "READ_BYTES", 1)
 """Without this bound, the short log of a run would fit into one archive object, regardless of the configured object size."""
+ROW_BY_ROW = Bound("core.archiving.history", "OBJECT_BYTES", 1)
 BRIEF_HISTORY_SEARCH = Bound("core.snapshot.history", "IN_VAIN_PATIENCES", 1)
 """A shard that was loaded from the archive cannot split until it has stopped searching for its command history."""
 FAULTY = 0.4
@@ -257,9 +258,17 @@ def _with_episode(scenario: Scenario, name: str, plan: DisasterPlan) -> Scenario
     limits = replace(limits, drift=tuple(max(1.0, rate) for rate in limits.drift))
     if episode.truncates or episode.archive is SMALL_BACKLOG:
         limits = replace(limits, checkpoints=True)  # the script waits for the log to be truncated
-    has_small_logs = episode.archive is SMALL_LOGS or episode.archive is TINY_LOGS
-    bounds = (ENTRY_BY_ENTRY,) if has_small_logs else (SHORT_TIMELINES,) if episode.archive is OLD_CODE else ()
-    return replace(scenario, limits=limits, faults=(), archive=archive, bounds=bounds, disasters=plan)
+    if episode.archive is OLD_COMMANDS:
+        scenario, limits = replace(scenario, history_ms=1_000.0), replace(limits, checkpoints=True)
+    return replace(scenario, limits=limits, faults=(), archive=archive, bounds=_bounds_for(episode.archive), disasters=plan)
+
+
+def _bounds_for(config: ArchiveConfig | None) -> tuple[Bound, ...]:
+    if config is OLD_CODE:
+        return (SHORT_TIMELINES,)
+    if config is OLD_COMMANDS:
+        return (ROW_BY_ROW,)
+    return (ENTRY_BY_ENTRY,) if config is not None and config.object_bytes <= SMALL_LOGS.object_bytes else ()
 
 
 def _draw_limits(streams: Streams, source: random.Random) -> Limits:

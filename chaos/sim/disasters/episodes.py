@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters import (
+    ancestor_episodes,
     archive_episodes,
     base_episodes,
     copy_episodes,
     election_episodes,
+    erasure_episodes,
     expiry_episodes,
     file_episodes,
     history_episodes,
@@ -53,8 +55,11 @@ SLOW_BASES = ArchiveConfig(every_ms=100.0, object_bytes=500, base_commands=30, b
 SMALL_LOGS = ArchiveConfig(every_ms=100.0, object_bytes=200)
 """Runs with this configuration also read the log one entry at a time, so that log objects stay small (see `draw.py`)."""
 TINY_LOGS = ArchiveConfig(every_ms=100.0, object_bytes=1)
+TINY_LOGS_AND_BASES = ArchiveConfig(every_ms=100.0, object_bytes=1, base_commands=8)
 OLD_CODE = ArchiveConfig(every_ms=100.0)
 """In runs with this configuration, a space lists only its last two deployments (see `draw.py`)."""
+OLD_COMMANDS = ArchiveConfig(every_ms=100.0)
+"""In runs with this configuration, nodes soon delete command history, and archive it one row at a time (see `draw.py`)."""
 FREQUENT_BASES = ArchiveConfig(every_ms=100.0, base_commands=8)
 COLD = ArchiveConfig(every_ms=100.0, base_every_ms=500.0, cold_after_ms=1_000.0, cold_bytes_min=0)
 SMALL_BACKLOG = ArchiveConfig(every_ms=100.0, backlog_bytes=BACKLOG_BYTES)
@@ -632,6 +637,7 @@ _episode(nodes=4, archive=FREQUENT_BASES, quiet=True)(range_episodes.base_beside
 _episode(nodes=4, quiet=True)(range_episodes.reserve_of_abandoned_child)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.line_without_base_retained)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.repeated_fork_retained)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=15_000.0)(archive_episodes.abandoned_child_retained)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.lost_before_fork)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.system_lost_before_fork)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.base_before_fork)
@@ -723,6 +729,9 @@ _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_of_un
 _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.child_archived_after_recovery)
 _episode(nodes=6, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.stale_range_beside_gap)
 _episode(archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.erasure_before_orphan)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_shipped_again)
+_episode(archive=TINY_LOGS_AND_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_before_fork)
+_episode(archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(erasure_episodes.erasure_in_gap_shipped_again)
 _episode(archive=PROMPT, quiet=True)(overlap_episodes.commands_before_orphan)
 _episode(archive=FREQUENT_BASES, quiet=True)(overlap_episodes.time_before_unlogged_base)
 _episode(archive=FREQUENT_BASES, quiet=True)(overlap_episodes.base_after_unarchived_split)
@@ -764,6 +773,7 @@ _episode(archive=PROMPT)(archive_episodes.rollback_while_unreadable)
 _episode(archive=PROMPT, quiet=True)(refill_episodes.refill_during_upload)
 _episode(archive=PROMPT, quiet=True)(refill_episodes.refill_by_next_leader)
 _episode(archive=PROMPT, quiet=True)(refill_episodes.refill_over_corrupt_marker)
+_episode(archive=OLD_COMMANDS, quiet=True)(refill_episodes.refill_of_old_commands)
 _episode(archive=PROMPT, quiet=True)(refill_episodes.corrupt_registration)
 _episode(archive=SLOW_BASES)(archive_episodes.base_ahead_of_log)
 _episode(archive=FREQUENT_BASES, quiet=True)(archive_episodes.time_after_unlogged_base)
@@ -832,3 +842,5 @@ _episode(nodes=4, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=10_00
 _episode(nodes=5, archive=FREQUENT_BASES, quiet=True, extra_ms=10_000.0)(overlap_episodes.erasure_in_sibling)
 _episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episodes.child_unknown_to_survivor)
 _episode(archive=PROMPT, quiet=True)(overlap_episodes.archive_after_interruption)
+_episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=10_000.0)(ancestor_episodes.rerun_after_base_of_parent)
+_episode(nodes=5, quiet=True, extra_ms=10_000.0)(ancestor_episodes.corrupt_reserve_behind_busy_parent)

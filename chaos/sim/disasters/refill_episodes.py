@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -9,8 +10,10 @@ from chaos.checkers.disasters.archives import NOTICE_MS
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3
 from chaos.sim.disasters.strikes import until
-from cluster.archive.names import BASES, ERASED, LOGS, node_name
-from cluster.ids import LogIndex
+from chaos.sim.disasters.traffic import SPACE
+from cluster.archive.history import Place, history_folder, parse_history_name
+from cluster.archive.names import BASES, ERASED, HISTORY, LOGS, node_name
+from cluster.ids import DocumentId, LogIndex
 from cluster.shard.archived import LogHold
 
 if TYPE_CHECKING:
@@ -55,6 +58,39 @@ async def refill_over_corrupt_marker(stage: Stage) -> None:
     await _check_archiving(stage, lambda: hold.archived.refills > refills and hold.archived.through >= through)
     hold.__class__, objects[marker] = LogHold, intact
     await stage.complete_archive()
+
+
+async def refill_of_old_commands(stage: Stage) -> None:
+    """The archive is emptied after a node has uploaded only some of the old commands that it is about to delete."""
+    world, objects = stage.world, stage.world.stores.bucket.objects
+    folder = history_folder(world.machines.cluster.hex(), DocumentId(SPACE, KEY))
+    history = world.nodes[N1].core.replicas[FIRST].stored.history
+
+    def archived() -> list[Place]:
+        names = [parse_history_name(path.partition("/")[2]) for path in objects if folder in path]
+        return [name.start for name in names if name is not None and name.node == N1]
+
+    def first_on_disk() -> Place:
+        row = history.first(DocumentId(SPACE, KEY))
+        assert row is not None, "the last command is never deleted"
+        return row.first
+
+    stage.stall_uploads(N1, prefix=HISTORY)
+    await stage.write([KEY], times=8)
+    await asyncio.sleep(world.scenario.history_ms / 1000)
+    await stage.housekeep()
+    stage.resume_uploads(N1)
+    await until(lambda: len(archived()) > 1, every_s=0.0002)
+    stage.stall_uploads(N1, prefix=HISTORY)
+    await stage.ship()
+    first, earlier = first_on_disk(), _archiver(stage).identity.id
+    objects.clear()
+    world.archives.exchanged(emptied=True)
+    await until(lambda: _archiver(stage).identity.id not in (b"", earlier))
+    stage.resume_uploads(N1)
+    await until(lambda: first_on_disk() > first)
+    if first not in archived():
+        raise Violation("archives", f"{N1} has deleted old commands of {KEY} that the archive does not have")
 
 
 async def corrupt_registration(stage: Stage) -> None:

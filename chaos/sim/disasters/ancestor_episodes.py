@@ -1,0 +1,97 @@
+"""Episodes in which a plan compares a position in a child's log with one in its parent's. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.operator import Interrupted
+from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, elect_and_archive
+from chaos.sim.disasters.strikes import until
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.overview import recovery
+from cluster.overview.calls import Place, ask_one
+from cluster.overview.recovery import Recovery
+from cluster.placement.recovery_plan import RecoveryPlan
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
+ALL = frozenset[ShardId]()
+
+
+async def rerun_after_base_of_parent(stage: Stage) -> None:
+    """A recovery is interrupted between a parent's base and its entries, which a lost child needs. A rerun has no archive."""
+    await elect_and_archive(stage, system=N2)
+    await stage.write(times=3)
+    await stage.ship()
+    await stage.elect(PARENT, N3)
+    stage.stall_uploads(*stage.world.names)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N4)
+    await stage.move(child, N2, N5)
+    stage.destroy(N3, N4, N5)
+    confirmed = await _interrupt_before_entries(stage, N3, N4, N5)
+    rerun = await stage.dry_run(N3, N4, N5, only=ALL)
+    told, kept = (next(each.kept for each in plan.shards if each.shard == child) for plan in (confirmed, rerun))
+    if kept < told and child not in rerun.lowered:
+        raise Violation("losses", f"a rerun keeps shard {child} up to {kept} instead of {told}, without --accept-less")
+    await stage.try_recovery(N3, N4, N5)
+    stage.resume_uploads(*stage.world.names)
+
+
+async def _interrupt_before_entries(stage: Stage, *lost: NodeId) -> RecoveryPlan:
+    """Run a recovery with `--archive` until it is about to send entries to a data shard. Return the confirmed plan."""
+
+    async def ask(place: Place, method: str, **fields: Any) -> Any:
+        if method == "AppendArchived" and fields["shard_id"] != SYSTEM_SHARD:
+            raise Interrupted
+        return await ask_one(place, method, **fields)
+
+    world = stage.world
+    await stage.dry_run(*lost, only=ALL, archive=True)  # waits until the survivors have noticed the loss
+    archive = world.stores.archive_of(world.machines.cluster)
+    work = Recovery(world.machines.places, frozenset(lost), open_archive=lambda _: archive)
+    plan = await work.plan()
+    world.safety_copies.began(plan)
+    with patch.object(recovery, "ask_one", ask), suppress(Interrupted):
+        await work.carry_out(plan, "an episode", lambda _: None)
+    return plan
+
+
+async def corrupt_reserve_behind_busy_parent(stage: Stage) -> None:
+    """Only a corrupt reserve has a child's commands. A parent that has halted before their split has a longer log."""
+    node = stage.world.nodes[N1]
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(PARENT, N3)
+    await stage.write()
+    stage.postpone_rebuilds(N2)
+    number = await stage.halt(PARENT, [N2])
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N2, N4)
+    await stage.elect(child, N4)
+    await stage.write(stage.keys_in(child), times=3)
+    await stage.write([stage.key_in(PARENT)], times=40)
+    await stage.move(PARENT, N1, N5)
+    await stage.demote_followers(child)
+    await stage.housekeep()  # both learners have received all entries
+    stage.destroy(N4)
+    stage.corrupt(child, N1)
+    stage.ignore_invitations(N1, child)
+    stage.ignore_invitations(N2, child)
+    stage.ignore_invitations(N5, child)
+    await stage.try_recovery(N4)
+    await until(lambda: child in node.core.recovery.reserved)
+    await stage.housekeep()  # the reserve is durable
+    stage.destroy(N3, N5)
+    (reserve,) = node.core.recovery._survivors.copies(child)
+    plan = await stage.dry_run(N3, N4, N5, only=ALL)
+    order = next(each for each in plan.shards if each.shard == child)
+    if N1 not in order.forfeited:
+        has = f"{N1} has shard {child} up to {reserve.extent.index}"
+        raise Violation("losses", f"{has}, but the plan keeps {order.kept[1]} without --give-up: {order.caution!r}")
+    stage.remove_cause(number)
+    stage.restart(N1, N2)

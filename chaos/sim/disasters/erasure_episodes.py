@@ -1,0 +1,95 @@
+"""Episodes in which a survivor ships an old erasure again, of which the earlier timeline has no trace but its bases.
+
+`episodes.py` registers them.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3, run_retention_days_later
+from chaos.sim.disasters.overlap_episodes import elect_and_archive
+from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.traffic import SPACE
+from cluster.archive.names import BASES, ERASED
+from cluster.ids import DocumentId
+from cluster.restore.restore import plan_restore
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+
+async def expired_erasure_shipped_again(stage: Stage) -> None:
+    """The survivor was cut off after an erasure whose marker has expired. A restore targets a time before its recovery."""
+    await _expire_erasure(stage)
+    await _restore_before_recovery(stage)
+
+
+async def expired_erasure_before_fork(stage: Stage) -> None:
+    """Like `expired_erasure_shipped_again`, but the cluster is lost before the new timeline's log reaches its fork."""
+    await _expire_erasure(stage)
+    stage.stall_uploads(N1, prefix=BASES)
+    stage.destroy(N2, N3)
+    command = stage.world.loop.begin(stage.try_recovery(N2, N3))
+    await until(lambda: _has_markers(stage), every_s=0.0002)
+    command.cancel()
+    stage.destroy_all()
+    _expect_document(stage, math.inf)
+
+
+async def erasure_in_gap_shipped_again(stage: Stage) -> None:
+    """Like `expired_erasure_shipped_again`, but the erasure fell into a gap, which a base has since closed."""
+    await elect_and_archive(stage, system=N3)
+    stage.stall_uploads(N2)
+    await stage.write([KEY])
+    await stage.ship()  # so that the stalled upload does not contain the erasure
+    await _erase_and_partition(stage)
+    await stage.cut_log(FIRST)
+    stage.resume_uploads(N2)
+    await stage.complete_archive()
+    await _restore_before_recovery(stage)
+
+
+async def _expire_erasure(stage: Stage) -> None:
+    await elect_and_archive(stage, system=N2)
+    await _erase_and_partition(stage)
+    await until(lambda: _has_markers(stage))
+    while _has_markers(stage):
+        await stage.write()
+        await stage.housekeep()
+        run_retention_days_later(stage)
+
+
+def _has_markers(stage: Stage) -> bool:
+    return any(f"/{ERASED}" in path for path in stage.world.stores.bucket.objects)
+
+
+async def _erase_and_partition(stage: Stage) -> None:
+    """Erase the history of a document, and partition N1 once it has applied the erasure and a later command."""
+    await stage.erase_history(KEY)
+    await stage.write([KEY])
+    index = (await stage.leader(FIRST)).core.replicas[FIRST].applied
+    await until(lambda: stage.world.nodes[N1].core.replicas[FIRST].applied >= index)
+    stage.partition(N1)
+
+
+async def _restore_before_recovery(stage: Stage) -> None:
+    """Recover from N1 alone, and require that a restore to an earlier time still has the document."""
+    await stage.write()
+    await stage.ship()
+    at_ms = stage.world.true_wall_ms
+    await stage.housekeep()
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.write()
+    await stage.ship()
+    _expect_document(stage, at_ms)
+
+
+def _expect_document(stage: Stage, at_ms: float) -> None:
+    archive = stage.world.stores.archive_of(stage.world.machines.cluster)
+    for latest in (True, False):
+        if plan_restore(archive, at_ms, latest=latest).omits(DocumentId(SPACE, KEY)):
+            raise Violation("losses", f"a restore omits {KEY}, although it includes the erasure of its history")
