@@ -643,3 +643,11 @@ def urgent_base_not_advanced(patch: Patch) -> None:
             before(queue, replica, now_ms)
 
     before = patch.set(BaseQueue, "look_at", look_at)
+
+
+@mutant("retention lets an abandoned child cover the range of a live one", _in("abandoned-child-retained"), checker="archives")
+def unmapped_shard_covers_range(patch: Patch) -> None:
+    def needed_for(days: int, bases: Any, now_ms: int, mapped: Any, *arguments: Any) -> Any:
+        return before(days, bases, now_ms, [base.shard for base in bases], *arguments)
+
+    before = patch.set(retention, "needed_for", needed_for)

@@ -121,19 +121,26 @@ class Needed(NamedTuple):
 
 
 def needed_for(
-    days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, recovered_ms: int = 0, forks: Iterable[Fork] = ()
+    days: int,
+    bases: Mapping[BaseName, BaseEnd],
+    now_ms: int,
+    mapped: Iterable[ShardId],
+    recovered_ms: int = 0,
+    forks: Iterable[Fork] = (),
 ) -> Needed | None:
     """Return the objects that are needed to restore the last `days` days, or None if all are.
 
     bases: all complete bases.
     now_ms: the current time in Unix milliseconds. The period ends at the newest base if that is earlier, so neither a wrong
     clock nor a long outage of the cluster expires anything.
+    mapped: the data shards in the shard map. The bases alone do not always show that a recovery has abandoned a shard.
     recovered_ms: the time of the last recovery. No base reveals it until its timeline has one, and its fork may precede the
     bases that would be kept.
     forks: the last fork of each shard. A timeline without a base needs the older bases for longer.
     """
     since_ms = min([now_ms, max([end.now_ms for end in bases.values()], default=0)]) - days * DAY_MS
-    oldest = _oldest_needed(bases, since_ms)
+    living = {SYSTEM_SHARD, *mapped}
+    oldest = {shard: base for shard, base in _oldest_needed(bases, since_ms).items() if shard in living}
     for fork in forks:
         if fork.shard in oldest and fork.is_after(bases[oldest[fork.shard]]):
             del oldest[fork.shard]

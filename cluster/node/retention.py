@@ -199,7 +199,7 @@ def _needed(
     """
     usable = dict(complete)
     sound: set[BaseName] = set()
-    while (needed := needed_for(days, usable, now_ms, known.recovered_ms, known.forks)) is not None:
+    while (needed := needed_for(days, usable, now_ms, known.mapped, known.recovered_ms, known.forks)) is not None:
         unread = [base for base in needed.oldest.values() if base not in sound]
         if not unread:
             break

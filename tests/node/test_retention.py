@@ -56,7 +56,7 @@ pytestmark = pytest.mark.slow
 CLUSTER = "0123456789abcdef" * 2
 DAYS = 7
 KEPT = 2
-KNOWN = KnownHistory(highest_shard=2)
+KNOWN = KnownHistory(highest_shard=2, mapped=(1, 2))
 
 
 class Written(Store):

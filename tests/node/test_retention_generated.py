@@ -130,7 +130,8 @@ def test_every_moment_of_the_window_is_restored_as_before(first: int) -> None:
         history = History(seed)
         before = history.ends()
         recovered_ms = max([at_ms for at_ms, _, _ in history.recoveries], default=0)
-        verdicts = judged(history.folder, CLUSTER, KEPT, history.now_ms, KnownHistory(len(history.shards) - 1, recovered_ms))
+        mapped = tuple(range(1, len(history.shards)))
+        verdicts = judged(history.folder, CLUSTER, KEPT, history.now_ms, KnownHistory(mapped[-1], mapped, recovered_ms))
         outdated = [name for name, is_outdated in verdicts if is_outdated]
         for name in outdated:
             del history.folder.objects[name]
