@@ -20,6 +20,7 @@ from cluster.core.archiving.base_queue import BaseQueue
 from cluster.core.archiving.bases import Base
 from cluster.core.archiving.code import CodeShipper
 from cluster.core.archiving.files import FileShipper
+from cluster.core.archiving.history import HistoryShipper
 from cluster.core.archiving.identity import ArchiveIdentity
 from cluster.core.archiving.logs import LogObject
 from cluster.core.archiving.lost_packs import LostPacks
@@ -651,3 +652,8 @@ def unmapped_shard_covers_range(patch: Patch) -> None:
         return before(days, bases, now_ms, [base.shard for base in bases], *arguments)
 
     before = patch.set(retention, "needed_for", needed_for)
+
+
+@mutant("a node deletes commands that only an emptied archive had", _in("refill-of-old-commands"), checker="archives")
+def old_commands_not_shipped_again(patch: Patch) -> None:
+    patch.set(HistoryShipper, "start_over", lambda shipper: None)

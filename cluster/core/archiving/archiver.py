@@ -188,6 +188,7 @@ class Archiver:
         if self.identity.id and replica.archive is not None and replica.serves:
             self._bases.abandon(replica.id)
             self._packer.start_over(now_ms)
+            self.history.start_over()
             self._start_over(replica, replica.archive, now_ms)
             self.look_at(replica, now_ms)
             self.tell([replica])

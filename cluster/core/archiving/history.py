@@ -55,9 +55,8 @@ class HistoryShipper:
         """Whether an upload is in flight."""
 
     def start_over(self) -> None:
-        """Forget the progress on the current document, because the store now contains a different archive."""
-        if not self.waits:
-            self._document = None
+        """Forget the progress on the current document, because the store may not have its earlier objects."""
+        self._document = None
 
     def has(self, history: HistoryStore, wall_ms: float, document: DocumentId, place: StoredCommands) -> bool:
         """Whether a document's history before the row `place` is archived. If not, start uploading the next part.
@@ -93,10 +92,12 @@ class HistoryShipper:
         content = [(row.first_index, row.count, row.body) for row in rows]
         self.waits = True
         encode = partial(encode_history, cluster, self._metadata.semantics, name, content)
-        self._uploads.add(Upload(name, encode), partial(self._stored, until))
+        self._uploads.add(Upload(name, encode), partial(self._stored, self._until, until))
 
-    def _stored(self, until: Place, now_ms: float) -> None:
-        self.waits, self._until = False, until
+    def _stored(self, since: Place, until: Place, now_ms: float) -> None:
+        self.waits = False
+        if self._until == since:  # otherwise the document has started over
+            self._until = until
         self.on_arrived(now_ms)
 
 
