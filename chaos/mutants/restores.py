@@ -54,6 +54,7 @@ from cluster.restore.metadata import SystemDocument
 from cluster.restore.overlaps import Overlaps
 from cluster.restore.ownership import ProvenRanges
 from cluster.restore.provenance import Provenance
+from cluster.restore.restore_source import LogLineages
 from cluster.restore.stale import StaleCopies
 from cluster.restore.stubs import Stub
 from cluster.shard.archived import Archived, LogHold
@@ -657,3 +658,8 @@ def unmapped_shard_covers_range(patch: Patch) -> None:
 @mutant("a node deletes commands that only an emptied archive had", _in("refill-of-old-commands"), checker="archives")
 def old_commands_not_shipped_again(patch: Patch) -> None:
     patch.set(HistoryShipper, "start_over", lambda shipper: None)
+
+
+@mutant("an erasure is dated by the timeline that shipped it again", _in("expired-erasure-shipped-again"), checker="losses")
+def reshipped_erasure_misdated(patch: Patch) -> None:
+    patch.set(LogLineages, "committed_in", lambda lines, shard, number, index: number)

@@ -247,13 +247,14 @@ def lost_erasures(
     """Return the archived erasures that are not kept, each with the hash of its document. Raises ArchiveDamaged.
 
     After a recovery, a shard ships entries again in its new timeline, possibly including its parent's. One erasure can
-    therefore have several names with the same index, offset and hash. It is kept if any of them is.
+    therefore have several names with the same index, offset and hash. It is kept if any of them is, including its original
+    name, which may have expired or never have been archived.
 
     shards: if given, only the erasures of these shards are returned.
     """
     hashes = {note: hash_of(archive.cluster, erasure.document) for note, erasure in _logged(lines).items()}
     named = {name: note for name in archive.names(ERASED) if (note := parse_erased_name(name)) and note not in hashes}
-    lost = {note for note in (*hashes, *named.values()) if not is_kept(note)}
+    lost = {note for note in (*hashes, *named.values()) if not any(map(is_kept, {note, _original(lines, note)}))}
     selected = {note for note in lost if shards is None or note.shard in shards}
     places = {(note.entry, note.offset) for note in selected}
     wanted = [name for name, note in named.items() if (note.entry, note.offset) in places]
@@ -263,6 +264,10 @@ def lost_erasures(
     return {
         note: hashed for note, hashed in hashes.items() if note in selected and (note.entry, note.offset, hashed) not in kept
     }
+
+
+def _original(lines: LogLineages, note: ErasedName) -> ErasedName:
+    return note._replace(line=lines.committed_in(note.shard, note.line, note.entry))
 
 
 def erased_key_hashes(lines: LogLineages) -> dict[ErasedName, int]:

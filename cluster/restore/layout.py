@@ -60,7 +60,7 @@ def arrange(catalog: Catalog, system: SystemDocument, *undone: Container[ShardId
     latest: whether a parent keeps its newest source when the adjacent child needs an earlier one.
     """
     decided = system.metadata.shard_map
-    assert decided is not None, "replay_decisions has found one"
+    assert decided is not None, "replay_metadata has found one"
     newest, missing = catalog.pasts()
     newest = {shard: past for shard, past in newest.items() if not any(shard in each for each in undone)}
     ranges, pasts = choose_sources(catalog, system, newest)
@@ -186,7 +186,7 @@ def starts_of(
     A split is ignored if its parent is unknown, because a recovery may have lost the parent too. The child then needs a base.
     A split that a recovery lost may be repeated at the same hash. The later child then replaces the other, if it is usable.
     """
-    assert metadata.shard_map is not None, "replay_decisions has found one"
+    assert metadata.shard_map is not None, "replay_metadata has found one"
     starts = {each.shard: each.start for each in metadata.shard_map.shards}
     owners = {each.start: each.shard for each in metadata.shard_map.shards}
     splits = catalog.splits

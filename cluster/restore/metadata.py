@@ -87,7 +87,7 @@ class SystemDocument:
 
     def record(self, metadata: ClusterMetadata, lineage: Lineage) -> bytes:
         """Replace the document's metadata, and return its checkpoint in the current timeline of `lineage`."""
-        assert isinstance(self.live.instance, SystemInstance), "replay_decisions has found it alive"
+        assert isinstance(self.live.instance, SystemInstance), "replay_metadata has found it alive"
         self.live.instance.metadata = metadata
         raise_epoch(self.live, lineage)
         return self.live.record()

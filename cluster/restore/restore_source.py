@@ -226,6 +226,7 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
 
     def __init__(self) -> None:
         self._by_shard: dict[ShardId, dict[int, LogLineage]] = {}
+        self._removed: dict[tuple[ShardId, int], LogLineage] = {}
         self.highest = 0
 
     def __getitem__(self, key: tuple[ShardId, int]) -> LogLineage:
@@ -248,7 +249,15 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
 
     def remove(self, shard: ShardId, number: int) -> None:
         """Remove a timeline."""
-        del self._by_shard[shard][number]
+        self._removed[shard, number] = self._by_shard[shard].pop(number)
+
+    def committed_in(self, shard: ShardId, number: int, index: LogIndex) -> int:
+        """Return the earlier archived timeline that had committed an entry which timeline `number` shipped, or `number`."""
+        shipped = self.get((shard, number)) or self._removed.get((shard, number))
+        if shipped is None or index > (shipped.inherited or 0):
+            return number
+        earlier = shipped.lineage.until(index).line
+        return earlier if (shard, earlier) in self else number
 
 
 class RestoreSource(NamedTuple):
