@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterator
 from typing import Any
 
 from msgspec.structs import replace
@@ -685,7 +686,24 @@ def stale_safety_copy_reused(patch: Patch) -> None:
 
 @mutant("a base replaces a survivor before the entries after it arrive", _in("archive-lost-after-base"), checker="losses")
 def base_installed_alone(patch: Patch) -> None:
-    patch.set(recovery_messages, "_needs_staging", lambda order: False)
+    def loading_calls(*arguments: Any) -> Iterator[tuple[str, dict[str, Any]]]:
+        entries = []
+        for method, fields in before(*arguments):
+            if fields.get("staged"):
+                entries.append((method, {**fields, "staged": False}))
+            else:
+                yield method, {**fields, "base": {**fields["base"], "staged": 0}} if "base" in fields else fields
+        yield from entries
+
+    before = patch.set(recovery, "loading_calls", loading_calls)
+
+
+@mutant("a child's index is compared with its parent's later log", _in("corrupt-reserve-behind-busy-parent"), checker="losses")
+def child_compared_by_index(patch: Patch) -> None:
+    def exceeds(copy: StoredCopy, source: Any) -> Any:
+        return copy.replica.has_more_than(source.extent) if copy.replica.shard == source.shard else before(copy, source)
+
+    before = patch.set(StoredCopy, "exceeds", exceeds)
 
 
 @mutant("`--shard` leaves out a child whose range the named shard cedes", _in("named-parent"), checker="losses")

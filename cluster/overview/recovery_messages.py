@@ -191,12 +191,12 @@ def loading_calls(
         yield "InstallArchived", {**_installing(order), "first": True}
         for records in record_portions(archive, missing, order):
             yield "InstallArchived", {**_installing(order), "records": [{"name": name, "body": body} for name, body in records]}
-        appending, staged = _appending(order, archive, missing.entries, missing.lineage, isolations), 0
-        for method, fields in appending if _needs_staging(order) else ():
+        # The node installs the base together with its entries, so that an interruption leaves no partial source.
+        staged = 0
+        for method, fields in _appending(order, archive, missing.entries, missing.lineage, isolations):
             staged += len(fields["payloads"])
             yield method, {**fields, "staged": True}
         yield "InstallArchived", {**_installing(order), "base": {**_base(missing), "staged": staged}}
-        yield from appending
     else:
         yield from _appending(
             order, archive, missing, Lineage((order.recovered,)) if order.recovered else UNFORKED, forks=False
@@ -206,11 +206,6 @@ def loading_calls(
 def reserve_fields(order: ShardRecovery, after: bytes) -> Fields:
     """The InstallArchived request that copies the next records from a reserve. `after` is empty in the first call."""
     return {**_installing(order), "first": not after, "reserve_of": order.reserve_of, "after": after}
-
-
-def _needs_staging(order: ShardRecovery) -> bool:
-    """Return whether a base replaces a survivor's documents, which may be newer than the base without its log entries."""
-    return order.has_replica
 
 
 def _installing(order: ShardRecovery) -> Fields:

@@ -30,7 +30,7 @@ from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.recovery_plan import Cession, Origin, ShardRecovery
 from cluster.placement.recovery_sources import Sources
-from cluster.placement.surveys import line_at
+from cluster.placement.surveys import SurvivingReplica, line_at
 from cluster.shardmap.hashing import HASH_SPACE
 
 
@@ -82,7 +82,6 @@ def _endangered_copies(
     """
     for child, at, _ in owners:
         order = planned.get(child)
-        chosen = None if order is None or order.origin is Origin.NOTHING else order.recency
         for node, shard in sources.replicas_at[at] if not sources.replicas(child) else ():
             replica, start, own = sources.replicas(shard)[node], sources.starts[shard], planned.get(shard)
             if order is not None and order.origin is Origin.PARENT and order.log_start == start:
@@ -90,11 +89,19 @@ def _endangered_copies(
             if order is not None and (order.reserve_of, order.source) == (shard, node):
                 continue
             is_deleted = own is not None and (own.origin is Origin.ARCHIVE or node in own.rebuilt)
-            is_descendant = order is not None and order.log_start > start
-            line = line_at(at, replica.line, replica.splits) if is_descendant else replica.line
-            is_newer = chosen is None or (line, start, replica.extent.index) > chosen
-            if is_newer and (is_deleted or (order is not None and order.origin is Origin.NOTHING)):
+            starts_empty = order is not None and order.origin is Origin.NOTHING
+            if starts_empty or (is_deleted and (order is None or _is_newer(replica, start, order))):
                 yield child, node, shard
+
+
+def _is_newer(replica: SurvivingReplica, start: int, order: ShardRecovery) -> bool:
+    """Return whether a replica that starts at hash `start` has a newer copy of a planned range than the range's source."""
+    own_line, (line, log_start, index) = replica.line, order.recency
+    if start < log_start:
+        own_line = line_at(order.start, own_line, replica.splits)
+    elif start > log_start:
+        line = line_at(start, line, order.splits)
+    return (own_line, start, replica.extent.index) > (line, log_start, index)
 
 
 def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardId) -> NothingSurvives:

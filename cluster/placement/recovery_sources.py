@@ -6,6 +6,7 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Generic, TypeVar
 
 from cluster.errors import LossIncomplete, NothingSurvives
@@ -21,6 +22,7 @@ from cluster.placement.surveys import (
     Survey,
     SurvivingReplica,
     UnsafeIsolation,
+    line_at,
 )
 from cluster.raft.lineage import next_line
 
@@ -297,7 +299,7 @@ class Sources:
         newer = [each for each in usable if found is None or each.exceeds(found.continuation)]
         if not newer:
             return None
-        copy = max(newer, key=_reserve_merit)
+        copy = max(newer, key=partial(_reserve_merit, start))
         replica = copy.replica
         order = replace(
             self._from_replica(shard, copy.node, replica),
@@ -373,7 +375,7 @@ class Sources:
     def _histories(self, shard: ShardId, start: int) -> list[ArchivedHistory]:
         """Return a shard's archived histories, plus an ancestor's newest if it has neither a complete one nor a survivor."""
         own = [each for each in self.archived.get(shard, ()) if each.start == start]
-        # A loaded base may still be missing the ancestor's entries.
+        # A loaded replica may have come from an older source than this archive has.
         if shard == SYSTEM_SHARD or self._survives(shard) or any(each.complete for each in own):
             return own
         return own + sorted(self.archived_at[start], key=lambda each: each.recency)[-1:]
@@ -521,9 +523,10 @@ def _outvoted(replica: SurvivingReplica) -> set[str]:
     return {each.document for each in replica.outvoted}
 
 
-def _reserve_merit(copy: StoredCopy) -> tuple[int, int, Newness, LogIndex, int, LogIndex, NodeId]:
+def _reserve_merit(at: int, copy: StoredCopy) -> tuple[int, int, Newness, LogIndex, int, LogIndex, NodeId]:
     replica = copy.replica
-    return replica.line, copy.start, replica.newness, replica.extent.index, -len(_outvoted(replica)), replica.saved, copy.node
+    line = line_at(at, replica.line, replica.splits)
+    return line, copy.start, replica.newness, replica.extent.index, -len(_outvoted(replica)), replica.saved, copy.node
 
 
 def _why_unusable(replica: SurvivingReplica) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 
@@ -42,7 +42,8 @@ class Extent:
 class Continuation:
     """A summary of the copy from which a quorum recovery restarts a hash range. The copy replaces the range's other replicas.
 
-    Each node checks the summary against the data on its own disk. See `ShardRecovery` for the fields.
+    Each node checks the summary against the data on its own disk. See `ShardRecovery` for the fields. Only the planner has
+    `splits`.
     """
 
     shard: ShardId
@@ -53,6 +54,7 @@ class Continuation:
     forfeited: tuple[NodeId, ...]
     history_gap: HistoryGap = NO_GAP
     history_deleted: LogIndex = NOWHERE
+    splits: tuple[LoggedSplit, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,10 +208,11 @@ class StoredCopy:
             if replica.log_unreadable:
                 return True
             replica = replace(replica, line=max(replica.line, line))
-        if replica.shard == source.shard or self.start == source.log_start:
+        # The indexes of an ancestor's log say nothing about a descendant, unless that was loaded from such a log.
+        if self.start > source.log_start and not replica.loaded:
+            return replica.line >= line_at(self.start, line, source.splits)
+        if replica.shard == source.shard or self.start >= source.log_start:
             return replica.has_more_than(source.extent)
-        if self.start > source.log_start:  # the source is an ancestor, from which a loaded replica may have come
-            return replica.has_more_than(source.extent) if replica.loaded else replica.line >= line
         # A descendant has all that its ancestor had of its range, unless a later recovery abandoned the descendant.
         return line_at(source.start, replica.line, replica.splits) > line
 
