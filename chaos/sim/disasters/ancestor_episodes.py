@@ -10,16 +10,20 @@ from chaos.checkers.violation import Violation
 from chaos.sim.disasters.operator import Interrupted
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, elect_and_archive
 from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.traffic import KEYS, SPACE
+from cluster.core.replicas.unapplied import unapplied_splits
+from cluster.errors import NothingSurvives
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview import recovery
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.recovery import Recovery
 from cluster.placement.recovery_plan import RecoveryPlan
+from cluster.shardmap.hashing import key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
 
-N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
+N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 ALL = frozenset[ShardId]()
 
 
@@ -95,3 +99,42 @@ async def corrupt_reserve_behind_busy_parent(stage: Stage) -> None:
         raise Violation("losses", f"{has}, but the plan keeps {order.kept[1]} without --give-up: {order.caution!r}")
     stage.remove_cause(number)
     stage.restart(N1, N2)
+
+
+async def grandchild_behind_recovered_parent(stage: Stage) -> None:
+    """A child's stale replica has the newest copy of a lost grandchild.
+
+    The parent has an older copy in a later timeline, because it was recovered while it was halted before the child's split.
+    """
+    nodes = stage.world.nodes
+    *_, lower, upper = sorted([key_hash(SPACE, key) for key in KEYS])
+    await stage.elect(PARENT, N3)
+    await stage.write()
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(PARENT, [N1])
+    child = await stage.split(PARENT, lower)
+    for leaving, joining in ((N1, N4), (N2, N5), (N3, N6)):
+        await stage.move(child, leaving, joining)
+    await until(lambda: any(unapplied_splits(nodes[N1].core.replicas[PARENT])))
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await stage.write(stage.keys_in(child), times=3)
+    await stage.elect(child, N6)
+    await stage.demote_followers(child)
+    stage.lose_log(PARENT, N1)  # a halted only voter would still count as a quorum
+    await until(lambda: PARENT not in nodes[N1].core.replicas)
+    stage.partition(N4)
+    grandchild = await stage.split(child, upper)  # learners get no replica of it
+    await until(lambda: nodes[N5].core.replicas[child].cache.interval[1] == upper)
+    stage.destroy(N6)
+    try:
+        plan = await stage.dry_run(N2, N3, N6, only=ALL)
+    except NothingSurvives as error:
+        if N4 not in error.message:
+            raise Violation("losses", f"a recovery is rejected without naming the copy on {N4}: {error.message}") from error
+    else:
+        order = next(each for each in plan.shards if each.start == upper)
+        if N4 not in (order.source, *order.forfeited):
+            has = f"{N4} has shard {grandchild} up to {nodes[N4].core.replicas[child].applied}"
+            raise Violation("losses", f"{has}, but the plan keeps {order.kept[1]} without --give-up: {order.caution!r}")
+    stage.remove_cause(number)

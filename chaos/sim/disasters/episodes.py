@@ -844,3 +844,4 @@ _episode(nodes=6, archive=PROMPT, quiet=True, extra_ms=10_000.0)(overlap_episode
 _episode(archive=PROMPT, quiet=True)(overlap_episodes.archive_after_interruption)
 _episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=10_000.0)(ancestor_episodes.rerun_after_base_of_parent)
 _episode(nodes=5, quiet=True, extra_ms=10_000.0)(ancestor_episodes.corrupt_reserve_behind_busy_parent)
+_episode(nodes=6, quiet=True, extra_ms=20_000.0)(ancestor_episodes.grandchild_behind_recovered_parent)
