@@ -35,6 +35,7 @@ overlap_episodes.py    episodes in which the archived histories of two shards co
 plan_episodes.py       episodes in which a recovery or restore is planned from incomplete information
 range_episodes.py      episodes in which a recovery has two copies of a hash range
 remedy_episodes.py     episodes in which the usual remedy for a halt cannot work
+removal_episodes.py    episodes in which a recovery fails to keep or to stop a replica that it replaces
 rerun_episodes.py      episodes in which a recovery depends on an earlier run's plan or record
 split_episodes.py      episodes in which the archive is missing one side of a split
 survivor_episodes.py   episodes in which a surviving replica has data that it cannot serve

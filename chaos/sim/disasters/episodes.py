@@ -29,6 +29,7 @@ from chaos.sim.disasters import (
     range_episodes,
     refill_episodes,
     remedy_episodes,
+    removal_episodes,
     rerun_episodes,
     split_episodes,
     survivor_episodes,
@@ -845,3 +846,6 @@ _episode(archive=PROMPT, quiet=True)(overlap_episodes.archive_after_interruption
 _episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=10_000.0)(ancestor_episodes.rerun_after_base_of_parent)
 _episode(nodes=5, quiet=True, extra_ms=10_000.0)(ancestor_episodes.corrupt_reserve_behind_busy_parent)
 _episode(nodes=6, quiet=True, extra_ms=20_000.0)(ancestor_episodes.grandchild_behind_recovered_parent)
+_episode(nodes=4, archive=SMALL_BACKLOG, quiet=True, extra_ms=20_000.0)(removal_episodes.survivor_beside_loaded_base)
+_episode(archive=PROMPT, quiet=True, extra_ms=20_000.0)(removal_episodes.unknown_node_meets_loaded_base)
+_episode(quiet=True, extra_ms=20_000.0)(removal_episodes.later_line_readable_again)

@@ -57,7 +57,7 @@ async def silent_newer_replica(stage: Stage) -> None:
 
 async def unknown_node_returns(stage: Stage) -> None:
     """The survivor's replica was moved to a node that is unknown to the survivor. That node returns after the recovery."""
-    (name,) = await _replace_by_newcomers(stage, N1)
+    (name,) = await replace_by_newcomers(stage, N1)
     node = stage.world.nodes[name]
     node.kill(1.0)
     stage.destroy(N2, N3)
@@ -68,7 +68,7 @@ async def unknown_node_returns(stage: Stage) -> None:
 
 async def unknown_node_between_rounds(stage: Stage) -> None:
     """Like `unknown_node_returns`, but the command reaches the node as soon as it has recovered shard 0."""
-    (name,) = await _replace_by_newcomers(stage, N1)
+    (name,) = await replace_by_newcomers(stage, N1)
     await stage.move(SYSTEM_SHARD, N1, name)
     await stage.housekeep()
     stage.expect_no_loss()
@@ -80,7 +80,7 @@ async def unknown_node_between_rounds(stage: Stage) -> None:
 
 async def unknown_node_within_round(stage: Stage) -> None:
     """Like `unknown_node_returns`, but the command reaches the node just before it recovers the data shard."""
-    (name,) = await _replace_by_newcomers(stage, N1)
+    (name,) = await replace_by_newcomers(stage, N1)
     await stage.housekeep()
     stage.expect_no_loss()
     await _return_during_recovery(stage, name, "RecordRecovery")
@@ -89,7 +89,7 @@ async def unknown_node_within_round(stage: Stage) -> None:
 async def unknown_node_in_next_recovery(stage: Stage) -> None:
     """Like `unknown_node_returns`, but the node first responds to the survey of a second recovery."""
     world = stage.world
-    (name,) = await _replace_by_newcomers(stage, N1)
+    (name,) = await replace_by_newcomers(stage, N1)
     node = world.nodes[name]
     node.kill(1.0)
     stage.destroy(N2, N3)
@@ -150,7 +150,7 @@ async def node_known_by_gossip(stage: Stage) -> None:
 async def unknown_majority(stage: Stage) -> None:
     """Two nodes that are unknown to the survivor form a majority behind a partition, which heals after the recovery."""
     world = stage.world
-    names = await _replace_by_newcomers(stage, N1, N2)
+    names = await replace_by_newcomers(stage, N1, N2)
     world.machines.destroy([world.nodes[N2], world.nodes[N3]])
     world.machines.destroyed.update(names)  # they keep running, but neither the operator nor the clients can reach them
     stage.traffic.avoided.clear()
@@ -476,7 +476,7 @@ async def _shelve(stage: Stage) -> dict[str, bytes]:
     return packs
 
 
-async def _replace_by_newcomers(stage: Stage, *leaving: NodeId) -> list[NodeId]:
+async def replace_by_newcomers(stage: Stage, *leaving: NodeId) -> list[NodeId]:
     """Partition N1, add new nodes, and move the replicas of the `leaving` nodes to them. Return the new nodes' names."""
     machines = stage.world.machines
     stage.partition(N1)

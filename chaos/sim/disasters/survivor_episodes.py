@@ -35,7 +35,7 @@ async def survivor_without_log(stage: Stage) -> None:
     await _outlive_archive(stage)
     node = stage.world.nodes[N1]
     node.kill(1.0)
-    _damage(stage, Family.META, keys.shard_meta(FIRST, keys.SHARD_HARD_STATE))
+    damage_value(stage, Family.META, keys.shard_meta(FIRST, keys.SHARD_HARD_STATE))
     node.restart()
     await until(lambda: node.up)
     await stage.try_recovery(N2, N3)
@@ -47,14 +47,14 @@ async def damage_found_by_recovery(stage: Stage) -> None:
     await _outlive_archive(stage)
     replica = stage.world.nodes[N1].core.replicas[FIRST]
     if replica.settled >= replica.log.first_index:  # a short log may just have been truncated
-        _damage(stage, Family.LOG, keys.log_entry(FIRST, replica.settled))
+        damage_value(stage, Family.LOG, keys.log_entry(FIRST, replica.settled))
     await stage.try_recovery(N2, N3)
     stage.resume_uploads(N1)
 
 
 async def first_entry_damaged(stage: Stage) -> None:
     """The newest survivor has no checkpoint yet, and the first entry of its log is damaged. The other survivor is behind."""
-    await _lose_whole_log(stage, lambda: _damage_entry(stage, LogIndex(1)))
+    await _lose_whole_log(stage, lambda: damage_entry(stage, LogIndex(1)))
 
 
 async def end_of_log_unreadable(stage: Stage) -> None:
@@ -86,7 +86,7 @@ async def _lose_whole_log(stage: Stage, damage: Callable[[], None]) -> None:
     await stage.write(KEYS[:1])
     await asyncio.sleep(LOOK_S)  # N1 has received this entry
     stage.destroy(N3)
-    await _restart_after(stage, damage_before_checkpoint)
+    await restart_after(stage, damage_before_checkpoint)
     plan = await stage.dry_run(N3, only=frozenset())
     if not any(each.shard == FIRST and N1 in (each.source, *each.forfeited) for each in plan.shards):
         raise Violation("losses", f"the plan does not say that {N1} erases the newest commands of shard {FIRST}")
@@ -100,7 +100,7 @@ async def unread_damaged_record(stage: Stage) -> None:
     await _checkpoint(stage)
     await _outlive_leader(stage)
     generation = stage.world.nodes[N1].core.replicas[FIRST].cache.generation
-    _damage(stage, Family.RECORDS, keys.record(keys.records_prefix(FIRST, generation), DocumentId(SPACE, KEYS[0])))
+    damage_value(stage, Family.RECORDS, keys.record(keys.records_prefix(FIRST, generation), DocumentId(SPACE, KEYS[0])))
     await stage.try_recovery(N3)
     await stage.write(KEYS[:1])  # before a new replica can rebuild the checkpoint from the log
 
@@ -281,9 +281,9 @@ async def recover_with_padding(stage: Stage) -> None:
     await stage.complete_archive()
     await stage.ship()
     stage.stall_uploads(N1, N2, N3)
-    first_unsaved = await _save_one_record_ahead(stage)
+    first_unsaved = await save_one_record_ahead(stage)
     stage.destroy(N2, N3)
-    await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
+    await restart_after(stage, lambda: damage_entry(stage, first_unsaved))
     await stage.try_recovery(N2, N3)
 
 
@@ -306,7 +306,7 @@ async def cut_before_fork(stage: Stage) -> None:
     await stage.try_recovery(N2, N3)
     await _checkpoint(stage)
     fork = node.core.replicas[FIRST].raft.configuration.lineage.fork
-    await _restart_after(stage, lambda: _damage_entry(stage, LogIndex(fork - 1)))
+    await restart_after(stage, lambda: damage_entry(stage, LogIndex(fork - 1)))
     await _destroy_before_base(stage)
 
 
@@ -317,7 +317,7 @@ async def only_voter_loses_tail(stage: Stage) -> None:
     await stage.try_recovery(N2, N3)
     await stage.write()
     for _ in range(3):  # a background checkpoint may save both documents, and under some random limits always does
-        first_unsaved = await _save_one_record_ahead(stage)
+        first_unsaved = await save_one_record_ahead(stage)
         if node.core.replicas[FIRST].cache.written_through < first_unsaved:
             break
 
@@ -327,7 +327,7 @@ async def only_voter_loses_tail(stage: Stage) -> None:
         disk.write(batch)
         disk.sync()
 
-    await _restart_after(stage, lose_tail)
+    await restart_after(stage, lose_tail)
     if FIRST in node.core.replicas:  # if the loss went unnoticed, this command reuses a position
         await stage.write(KEYS[1:2])
 
@@ -338,7 +338,7 @@ async def only_voter_beside_learners(stage: Stage) -> None:
     await stage.write()
     stage.expect_no_loss()
     await stage.demote_followers(FIRST)
-    await _restart_after(stage, lambda: _damage(stage, Family.META, keys.shard_meta(FIRST, keys.SHARD_HARD_STATE)))
+    await restart_after(stage, lambda: damage_value(stage, Family.META, keys.shard_meta(FIRST, keys.SHARD_HARD_STATE)))
     await stage.housekeep()
     if error := await stage.try_recovery(only=[FIRST]):
         raise Violation("repairs", f"the only voter of shard {FIRST} cannot be recovered: {error.message}")
@@ -349,9 +349,9 @@ async def learner_ahead_of_only_voter(stage: Stage) -> None:
     await stage.elect(FIRST, N1)
     await stage.write()
     await stage.demote_followers(FIRST)
-    first_unsaved = await _save_one_record_ahead(stage)
+    first_unsaved = await save_one_record_ahead(stage)
     stage.expect_no_loss()
-    await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
+    await restart_after(stage, lambda: damage_entry(stage, first_unsaved))
 
 
 async def only_voter_readable_again(stage: Stage) -> None:
@@ -362,22 +362,22 @@ async def only_voter_readable_again(stage: Stage) -> None:
     await stage.write()
     await stage.demote_followers(FIRST)
     await stage.write()
-    needed = await _save_one_record_ahead(stage)
+    needed = await save_one_record_ahead(stage)
     key = keys.log_entry(FIRST, needed)
     intact = node.disk.get(Family.LOG, key)
 
     def damage() -> None:
-        _damage_entry(stage, LogIndex(needed - 1))
-        _damage_entry(stage, needed)
+        damage_entry(stage, LogIndex(needed - 1))
+        damage_entry(stage, needed)
 
-    await _restart_after(stage, damage)
+    await restart_after(stage, damage)
     command = stage.world.loop.begin(stage.try_recovery(only=[FIRST]))
     await until(lambda: command.done() or any(each.raft.configuration.lineage.forks for each in _running(stage, N2, N3)))
     if command.done() or intact is None:
         return  # under some random limits, the entry was not needed
     command.cancel()
     stage.partition(N1)
-    await _restart_after(stage, lambda: node.disk.corrupt(Family.LOG, key, intact))
+    await restart_after(stage, lambda: node.disk.corrupt(Family.LOG, key, intact))
     await stage.housekeep()
     if _running(stage, N1):
         raise Violation("states", f"the former only voter of shard {FIRST} runs beside the recovered replica")
@@ -388,9 +388,9 @@ async def copy_behind_checkpoint(stage: Stage) -> None:
     """The source's log ends before one of its checkpoints. The missing entries survive on a replica that cannot serve."""
     await stage.elect(FIRST, N1)
     await stage.write()
-    first_unsaved = await _save_one_record_ahead(stage)
+    first_unsaved = await save_one_record_ahead(stage)
     stage.destroy(N3)
-    await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
+    await restart_after(stage, lambda: damage_entry(stage, first_unsaved))
     other = stage.world.nodes[N2]
     other.ask(lambda core, now_ms: core.replicas[FIRST].found_unreadable("a simulated corruption", core._turn))
     await stage.housekeep()
@@ -405,12 +405,12 @@ async def rerun_behind_checkpoint(stage: Stage) -> None:
     """A recovery is interrupted. The source's log then loses entries, but one checkpoint includes the last of them."""
     await stage.elect(FIRST, N1)
     await stage.write()
-    first_unsaved = await _save_one_record_ahead(stage)
+    first_unsaved = await save_one_record_ahead(stage)
     stage.destroy(N2, N3)
-    await _restart_after(stage, lambda: None)  # so that no later checkpoint includes these entries
+    await restart_after(stage, lambda: None)  # so that no later checkpoint includes these entries
     last = stage.world.nodes[N1].core.replicas[FIRST].raft.last_index
     await stage.interrupt_recovery(SYSTEM_SHARD, N2, N3)
-    await _restart_after(stage, lambda: _damage_entry(stage, first_unsaved))
+    await restart_after(stage, lambda: damage_entry(stage, first_unsaved))
     await stage.leader(SYSTEM_SHARD)
     plan = await stage.dry_run(N2, N3, only=frozenset())
     if any(each.shard == FIRST and each.kept[1] < last for each in plan.shards) and not plan.lowered:
@@ -446,7 +446,7 @@ async def _checkpoint(stage: Stage) -> None:
     await asyncio.sleep(LOOK_S)
 
 
-async def _save_one_record_ahead(stage: Stage) -> LogIndex:
+async def save_one_record_ahead(stage: Stage) -> LogIndex:
     """Write to two documents, and make N1 checkpoint only the second. Return the index of the first entry not checkpointed."""
     node = stage.world.nodes[N1]
     await _checkpoint(stage)
@@ -464,7 +464,7 @@ async def _save_one_record_ahead(stage: Stage) -> LogIndex:
     return first_unsaved
 
 
-async def _restart_after(stage: Stage, damage: Callable[[], None]) -> None:
+async def restart_after(stage: Stage, damage: Callable[[], None]) -> None:
     node = stage.world.nodes[N1]
     node.kill(1.0)
     damage()
@@ -482,10 +482,10 @@ async def _destroy_before_base(stage: Stage) -> None:
     stage.destroy_all()
 
 
-def _damage_entry(stage: Stage, index: LogIndex) -> None:
+def damage_entry(stage: Stage, index: LogIndex) -> None:
     """Damage an entry in N1's log, unless it has already been truncated."""
     if stage.world.nodes[N1].disk.get(Family.LOG, keys.log_entry(FIRST, index)) is not None:
-        _damage(stage, Family.LOG, keys.log_entry(FIRST, index))
+        damage_value(stage, Family.LOG, keys.log_entry(FIRST, index))
 
 
 async def _outlive_leader(stage: Stage) -> None:
@@ -514,5 +514,5 @@ async def _outlive_archive(stage: Stage) -> None:
     stage.destroy(N2, N3)
 
 
-def _damage(stage: Stage, family: Family, key: bytes) -> None:
+def damage_value(stage: Stage, family: Family, key: bytes) -> None:
     stage.world.nodes[N1].disk.flip_bit(family, stage.world.streams.named("disasters/damage"), [key])

@@ -1,0 +1,136 @@
+"""Episodes in which a recovery fails to keep or to stop a replica that it replaces. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.plan_episodes import replace_by_newcomers
+from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.survivor_episodes import damage_entry, damage_value, restart_after, save_one_record_ahead
+from chaos.sim.disasters.traffic import KEYS, SPACE
+from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
+from cluster.storage import keys
+from cluster.storage.engine import Family
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
+FIRST = ShardId(1)
+
+
+async def survivor_beside_loaded_base(stage: Stage) -> None:
+    """A base replaces a voter beside a learner, and the recovery is interrupted. Then the voter and the archive are lost."""
+    world, lost = stage.world, (N2, N3)
+    await _fall_behind_gap(stage)
+    command = world.loop.begin(stage.try_recovery(*lost))
+    await until(lambda: bool(_loaded(stage)), every_s=0.0005)
+    command.cancel()
+    (source,) = _loaded(stage)
+    await stage.housekeep()  # the learner asks whether it was removed
+    stage.destroy(source)
+    world.stores.bucket.objects.clear()
+    world.archives.exchanged(emptied=True)
+    if FIRST in (await stage.dry_run(*lost, source, only=frozenset())).dead:
+        raise Violation("losses", f"the base on {source} has made the other survivor erase shard {FIRST} without a reserve")
+
+
+async def unknown_node_meets_loaded_base(stage: Stage) -> None:
+    """A base replaces the corrupt survivor, and the recovery is interrupted. Then a voter that it did not know returns."""
+    world = stage.world
+    for shard in (SYSTEM_SHARD, FIRST):
+        await stage.elect(shard, N3)
+    await stage.write()
+    await stage.complete_archive()
+    await stage.ship()
+    stage.stall_uploads(*world.names)
+    (name,) = await replace_by_newcomers(stage, N2)
+    await stage.housekeep()  # the new voter has synced the commands that N1 and the archive lack
+    node = world.nodes[name]
+    node.kill(1.0)
+    stage.corrupt(FIRST, N1)
+    stage.destroy(N2, N3)
+    command = world.loop.begin(stage.try_recovery(N2, N3))
+    await until(lambda: bool(_loaded(stage)), every_s=0.0005)
+    command.cancel()
+    node.restart()
+    await until(lambda: node.up)
+    await stage.traffic.read(KEYS[0])  # an unused shard holds no elections
+    await stage.housekeep()
+    if node.up and FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
+        raise Violation("losses", f"{name} has erased the last copy of acknowledged commands, and no plan has named it")
+    stage.resume_uploads(*world.names)
+
+
+async def _fall_behind_gap(stage: Stage) -> None:
+    """Destroy N2 and N3. The logs of N1 and of the learner N4 end before a gap in the archive. A base follows the gap."""
+    for shard in (SYSTEM_SHARD, FIRST):
+        await stage.elect(shard, N3)
+    await stage.write()
+    await stage.complete_archive()
+    stage.world.nodes[N3].core.changes.has_files = lambda *_: False  # keeps N4 a learner
+    move = stage.world.loop.begin(stage.move(FIRST, N2, N4))
+    await until(lambda: (joined := stage.world.nodes[N4].core.replicas.get(FIRST)) is not None and joined.applied > 0)
+    move.cancel()
+    await stage.housekeep()  # N1 and N4 have received these entries
+    for name in (N1, N4):
+        stage.partition(name)
+    stage.stall_uploads(N2, N3)
+    await stage.cut_log(FIRST)
+    stage.resume_uploads(N2, N3)
+    for _ in range(3):  # the leader writes a base
+        await stage.housekeep()
+    stage.destroy(N2, N3)
+
+
+def _loaded(stage: Stage) -> list[NodeId]:
+    nodes = [node for node in stage.world.machines.existing if node.up and FIRST in node.core.replicas]
+    return [node.name for node in nodes if node.core.replicas[FIRST].raft.configuration.loaded]
+
+
+async def later_line_readable_again(stage: Stage) -> None:
+    """A recovered only voter is given up for a reserve of the earlier timeline. Then its read errors disappear."""
+    world, node = stage.world, stage.world.nodes[N1]
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    await stage.write()
+    await stage.housekeep()
+    stage.partition(N2)
+    await stage.write(KEYS[:1])
+    await stage.housekeep()  # N1 has the longest log
+    stage.destroy(N3)
+    stage.ignore_invitations(N2, FIRST)
+    await stage.try_recovery(N3)
+    await until(lambda: FIRST in world.nodes[N2].core.recovery.reserved)
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.write()
+    needed = await save_one_record_ahead(stage)
+    prefix = keys.records_prefix(FIRST, node.core.replicas[FIRST].cache.generation)
+    places = (Family.LOG, keys.log_entry(FIRST, needed)), (Family.RECORDS, keys.record(prefix, DocumentId(SPACE, KEYS[2])))
+    intact = {place: node.disk.get(*place) for place in places}
+
+    def damage() -> None:
+        damage_entry(stage, LogIndex(needed - 1))
+        for place in places:
+            damage_value(stage, *place)
+
+    def repair() -> None:
+        for place, value in intact.items():
+            assert value is not None, "the log is not truncated"
+            node.disk.corrupt(*place, value)
+
+    await restart_after(stage, damage)
+    await stage.housekeep()
+    command = world.loop.begin(stage.try_recovery(N3, only=[FIRST]))
+    replicas = world.nodes[N2].core.replicas
+    await until(lambda: command.done() or (FIRST in replicas and replicas[FIRST].raft.configuration.lineage.fork > 0), 0.0005)
+    command.cancel()
+    stage.partition(N1)
+    await restart_after(stage, repair)
+    await stage.housekeep()
+    if FIRST in node.core.replicas and node.core.replicas[FIRST].serves and replicas[FIRST].serves:
+        stage.traffic.avoided = {N2}
+        await stage.write(KEYS[:1])
+        raise Violation("losses", f"{N1} acknowledges commands of shard {FIRST} beside its recovered replica on {N2}")
+    stage.end_partitions()
