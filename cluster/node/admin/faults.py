@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 from cluster.access import Role
 from cluster.core.node_core import NodeCore
 from cluster.core.replicas.halts import HALTS_PROTOCOL_VERSION, Remedy
-from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, LogLost, NotHalted
+from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, LogLost, NotHalted, StorageDamaged
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, Principal, ShardId
 from cluster.node.admin.context import AdminContext, Row, list_limit, wait_until
 from cluster.node.admin.node_calls import call_node
@@ -98,8 +99,10 @@ def _kind_of(core: NodeCore, replica: ShardReplica) -> str:
 
 
 def _document_row(replica: ShardReplica) -> Row | None:
-    document = halted_document(replica)
-    return None if document is None else {"space": document.space, "key": document.key}
+    with suppress(StorageDamaged):  # the halt must be listed even if its entry is unreadable
+        if (document := halted_document(replica)) is not None:
+            return {"space": document.space, "key": document.key}
+    return None
 
 
 def _lagging(context: AdminContext) -> Iterator[Row]:
