@@ -12,11 +12,12 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import from_seed
 from chaos.mutants.reach import in_episode as _in
 from chaos.sim.batch import DISASTERS
+from cluster.core import node_metadata
 from cluster.core.archiving.lost_code import LostCode
 from cluster.core.deploy import metadata
 from cluster.core.deploy.bundles import BundleFetch
 from cluster.core.node_core import NodeCore
-from cluster.core.replicas import aborts, halts, held, quorum_recovery
+from cluster.core.replicas import aborts, halts, held, lifecycle, quorum_recovery
 from cluster.core.replicas.archived_replicas import ArchivedReplicas
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.failures import ReplicaFailures
@@ -31,7 +32,7 @@ from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.overview import findings, recovery, recovery_messages, recovery_safety
 from cluster.placement import recovery as planner
-from cluster.placement import recovery_omissions, recovery_ranges, recovery_sources
+from cluster.placement import recovery_omissions, recovery_ranges, recovery_sources, surveys
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
@@ -41,7 +42,7 @@ from cluster.shard import applying, parking
 from cluster.shard.apply import heals, incarnations
 from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.halts import Progress
-from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.messages.ready import ReadyBuilder, RemovedItem
 from cluster.shard.model import epochs, unlisted_code
 from cluster.shard.model.parked import Parked
 from cluster.shard.persistence.cache import DocumentCache
@@ -184,6 +185,33 @@ def ended_lines_forgotten(patch: Patch) -> None:
         original(own, nodes, *plan)
 
     original = patch.set(quorum_recovery.QuorumRecovery, "bar", bar)
+
+
+@mutant("a plan ends only the timeline of its source", _in("later-line-readable-again"), checker="losses")
+def later_lines_not_ended(patch: Patch) -> None:
+    def bar(own: quorum_recovery.QuorumRecovery, nodes: frozenset[NodeId], continuations: Any, line: int) -> None:
+        original(own, nodes, continuations, line)
+        own._ended_lines |= {each.shard: each.extent.line for each in continuations}
+        node_metadata.remember_ended_lines(own._turn.batch, own._ended_lines)
+
+    original = patch.set(quorum_recovery.QuorumRecovery, "bar", bar)
+
+
+@mutant("a loaded replica tells the survivors that they were removed", _in("survivor-beside-loaded-base"), checker="losses")
+def loaded_replica_removes_peers(patch: Patch) -> None:
+    def removal_of(teller: ShardReplica, replica: Any, node: NodeId) -> Any:
+        raft = teller.raft
+        if raft.configuration.loaded:
+            return RemovedItem(teller.id, replica, raft.committed_configured_index, raft.term, NodeId(""))
+        return original(teller, replica, node)
+
+    original = patch.set(lifecycle, "removal_of", removal_of)
+
+
+@mutant("a parent's later timeline hides a grandchild's copy", _in("grandchild-behind-recovered-parent"), checker="losses")
+def ceded_range_ranked_by_later_line(patch: Patch) -> None:
+    for module in (recovery_ranges, surveys):
+        patch.set(module, "line_at", lambda at, line, splits: line)
 
 
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")

@@ -291,7 +291,7 @@ class Inbox:
             self._lifecycle.on_stray(node, item)
             return
         if not replica.members.names(item.sender, node):
-            if self._recovery.withholds_vote(replica, item.message):
+            if self._recovery.is_loaded(replica) or self._recovery.withholds_vote(replica, item.message):
                 return
             removal = removal_of(replica, item.sender, node)
             if removal is not None:

@@ -193,7 +193,7 @@ def remember_agreed(batch: Batch, continuations: list[Continuation]) -> None:
 
 
 def ended_lines(engine: Engine) -> dict[ShardId, int]:
-    """Return the timeline that the last accepted recovery plan of each shard ends. Raises StorageDamaged."""
+    """Return, by shard, the highest timeline that an accepted recovery plan ends. Raises StorageDamaged."""
     stored = _get(engine, _ENDED_LINES)
     try:
         return {} if stored is None else msgspec.msgpack.decode(stored, type=dict[ShardId, int])

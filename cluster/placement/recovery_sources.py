@@ -536,7 +536,8 @@ def _why_unusable(replica: SurvivingReplica) -> str:
 
 
 def _attached(replicas: Mapping[NodeId, SurvivingReplica]) -> dict[NodeId, SurvivingReplica]:
-    return {node: replica for node, replica in replicas.items() if not replica.detached}
+    """Return the replicas that take part in elections. A loaded replica ignores all messages until it is recovered."""
+    return {node: replica for node, replica in replicas.items() if not (replica.detached or replica.loaded)}
 
 
 def _newest_configured(replicas: Mapping[NodeId, SurvivingReplica]) -> SurvivingReplica | None:

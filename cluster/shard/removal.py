@@ -1,7 +1,8 @@
 """Detects that a replica must shut down, because it was removed from its shard or has lost its log.
 
 Removal: only a committed configuration proves it. Every ID up to the highest that a configuration has assigned is either a
-member or can never become one again (Raft trap 12). The proof therefore never expires, and any replica may send it.
+member or can never become one again (Raft trap 12). The proof therefore never expires, and any replica may send it. The
+configuration of a replica that a recovery has loaded proves nothing, because no quorum has committed it.
 
 Lost log: the log is missing an entry that the replica acknowledged, so its disk has lost synced writes (traps 11 and 14). The
 replica cannot detect this alone. The leader knows what was acknowledged and notifies the replica, which checks the claim
@@ -31,7 +32,7 @@ def removal_of(teller: ShardReplica, replica: ReplicaId, node: NodeId) -> Remove
     """Return a removal notice for `replica` on `node`, if the committed configuration of `teller` proves its removal."""
     raft = teller.raft
     committed = raft.committed_configuration
-    if replica > highest_of(committed) or (replica, node) in committed.places:
+    if committed.loaded or replica > highest_of(committed) or (replica, node) in committed.places:
         return None
     return RemovedItem(teller.id, replica, raft.committed_configured_index, raft.term, teller.leader_node or NodeId(""))
 

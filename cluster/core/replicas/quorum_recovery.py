@@ -69,8 +69,8 @@ class QuorumRecovery:
     It reports the node's replicas, fences the lost nodes, and forces a surviving replica to become its shard's only voter.
 
     agreed: for each shard, the last recovery plan that this node has accepted since it last fenced a node.
-    ended_lines: for each shard, the timeline that its last accepted plan ends. Unlike `agreed`, it outlasts the fencing of
-    further nodes, because replicas of that timeline may still be running.
+    ended_lines: for each shard, the highest timeline that an accepted plan ends. Unlike `agreed`, it outlasts the fencing of
+    further nodes, because replicas of those timelines may still be running.
     line_ceiling: see `Ceilings.line`.
     """
 
@@ -206,7 +206,9 @@ class QuorumRecovery:
         if agreed != self._agreed:
             self._agreed = agreed
             node_metadata.remember_agreed(self._turn.batch, list(agreed.values()))
-        ended = self._ended_lines | {each.shard: each.extent.line for each in continuations}
+        # A copy that the plan gives up may be in a later timeline than the source.
+        ending = {each.shard: max(each.extent.line, line - 1, self._ended_lines.get(each.shard, 0)) for each in continuations}
+        ended = self._ended_lines | ending
         if ended != self._ended_lines:
             self._ended_lines = ended
             node_metadata.remember_ended_lines(self._turn.batch, ended)
@@ -360,6 +362,14 @@ class QuorumRecovery:
         nodes = dict(configuration.places)
         voters, outgoing = ([nodes[each] for each in half] for half in (configuration.voters, configuration.outgoing))
         return has_quorum(frozenset(nodes.values()).difference(self._barred), voters, outgoing)
+
+    def is_loaded(self, replica: ShardReplica) -> bool:
+        """Whether a recovery has loaded this replica, which then ignores its former peers until it is recovered.
+
+        The later replicas of the shard can receive such a configuration with the log, but are not its learner.
+        """
+        configuration = replica.raft.configuration
+        return configuration.loaded and replica.replica in configuration.learners
 
     def withholds_vote(self, replica: ShardReplica, message: Message) -> bool:
         """Whether a message requests the vote of an empty replica, which the accepted plan for its shard has not counted.
