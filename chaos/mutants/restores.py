@@ -591,7 +591,10 @@ def heir_of_abandoned_child_overlooked(patch: Patch) -> None:
 
 @mutant("only an archived shard can have been abandoned", _in("abandoned-child-survives"), checker="losses")
 def abandoned_replica_overlooked(patch: Patch) -> None:
-    successors_of = patch.set(survivors, "successors_of", lambda archive, pasts, surviving: successors_of(archive, pasts, ()))
+    def successors_of(archive: Any, pasts: Any, surviving: Any) -> Any:
+        return before(archive, pasts, ())
+
+    before = patch.set(survivors, "successors_of", successors_of)
 
 
 @mutant("the source of a ceded range ends at the first fork", _in("ceded-range-after-two-forks"), checker="losses")
