@@ -565,35 +565,72 @@ async def repeated_fork_retained(stage: Stage) -> None:
 
 async def abandoned_child_retained(stage: Stage) -> None:
     """A recovery abandons a child that has a base, and the split is repeated. Retention runs before the new child has one."""
-    world = stage.world
-    archive = world.stores.archive_of(world.machines.cluster)
-
-    def bases_of(shard: ShardId) -> list[Base]:
-        return [base for line in read_catalog(archive).lines.of(shard).values() for base in line.bases]
-
-    await stage.elect(SYSTEM_SHARD, N2)
-    await stage.elect(FIRST, N2)
-    await stage.write()
-    await stage.complete_archive()
+    await _archive_on_n2(stage)
     stage.partition(N1)
     abandoned = await stage.split(FIRST, HASH_SPACE // 2)
-    await until(lambda: bool(bases_of(abandoned)))
+    await until(lambda: bool(_bases_of(stage, abandoned)))
     stage.destroy(N2, N3)
     await stage.recover()
-    await stage.let_operator_work(lambda: len(voters_of(world.nodes[N1].core.replicas[FIRST].raft.configuration)) == 3)
+    await stage.let_operator_work(lambda: _voters_on_n1(stage, FIRST) == 3)
     await stage.elect(FIRST, N1)
     await stage.write()
     await stage.complete_archive()
     stage.stall_uploads(N1, prefix=BASES)
-    child = await stage.split(FIRST, HASH_SPACE // 2)
+    await _retain_after_base_of_parent(stage, await stage.split(FIRST, HASH_SPACE // 2))
+
+
+async def repeated_child_retained(stage: Stage) -> None:
+    """Like `abandoned_child_retained`, but the survivor has the plan of the split, so the new child gets the same ID."""
+    core = stage.world.nodes[N1].core
+    await _archive_on_n2(stage)
+    while any(stage.world.nodes[name].core.replicas[FIRST].raft.snapshot.index < 2 for name in (N1, N2, N3)):
+        await stage.write(times=4)  # a log from its first entry would need no base
+        await stage.ship()
+    stage.ignore_entries(N1, FIRST, after=core.replicas[FIRST].raft.last_index)
+    for name in (N2, N3):  # the split is not reported yet
+        setattr(stage.world.nodes[name].core.placement.map_sync, "look_at", lambda *_: False)  # noqa: B010
+    await stage.begin_split(FIRST, HASH_SPACE // 2)
+    await until(lambda: bool(core.router.map.state.splits))
+    child = core.router.map.state.splits[0].child
+    await until(lambda: bool(_bases_of(stage, child)))
+    stage.destroy(N2, N3)
+    stage.stall_uploads(*stage.world.names, prefix=f"{BASES}{child:05d}")
+    stage.restart(N1)
+    await stage.recover()
+    await stage.let_operator_work(lambda: _voters_on_n1(stage, FIRST) == 3)
+    assert await stage.split(FIRST, HASH_SPACE // 2) == child, "the plan has survived"
+    await _retain_after_base_of_parent(stage, child)
+    stage.resume_uploads(*stage.world.names)
+
+
+async def _archive_on_n2(stage: Stage) -> None:
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    await stage.complete_archive()
+
+
+def _bases_of(stage: Stage, shard: ShardId) -> list[Base]:
+    archive = stage.world.stores.archive_of(stage.world.machines.cluster)
+    return [base for line in read_catalog(archive).lines.of(shard).values() for base in line.bases]
+
+
+def _voters_on_n1(stage: Stage, shard: ShardId) -> int:
+    return len(voters_of(stage.world.nodes[N1].core.replicas[shard].raft.configuration))
+
+
+async def _retain_after_base_of_parent(stage: Stage, child: ShardId) -> None:
+    """Run retention once a recovered parent has a base from after its split, and check that the child can be restored."""
+    world = stage.world
+    archive = world.stores.archive_of(world.machines.cluster)
     other = next(node for _, node in world.nodes[N1].core.replicas[FIRST].raft.configuration.places if node != N1)
     await stage.elect(FIRST, other)
-    while all(base.end.end == HASH_SPACE for base in bases_of(FIRST) if base.name.line):
+    while all(base.end.end == HASH_SPACE for base in _bases_of(stage, FIRST) if base.name.line):
         await stage.write()
         await stage.ship()
     await stage.write()
     await stage.ship()
-    assert not bases_of(child), "its leader cannot upload bases"
+    assert not any(base.name.line for base in _bases_of(stage, child)), "its leader cannot upload bases"
     before = plan_restore(archive).pasts[child].last
     run_retention_days_later(stage)
     try:
@@ -786,17 +823,17 @@ def _tear(stage: Stage, prefix: str) -> None:
     objects |= {path: body[:-1] for path, body in objects.items() if path.partition("/")[2].startswith(prefix)}
 
 
-async def _send(stage: Stage, space: str, channel: str, **arguments: object) -> None:
-    await stage.traffic.insist(Operation(0, Kind.SEND, space, KEY, CLIENT, channel, msgspec.json.encode(arguments)))
+async def _send(stage: Stage, space: str, channel: str, key: str = KEY, **arguments: object) -> None:
+    await stage.traffic.insist(Operation(0, Kind.SEND, space, key, CLIENT, channel, msgspec.json.encode(arguments)))
 
 
-async def hang_picture(stage: Stage) -> None:
+async def hang_picture(stage: Stage, key: str = KEY, name: str = "picture", content: bytes = PICTURE) -> None:
     """Upload a large file, and make a document reference it."""
     upload = f"{stage.traffic.next_number():032x}"
-    for offset in (-1, 0, PART_BYTES, len(PICTURE)):
-        part = PICTURE[offset : offset + PART_BYTES] if offset >= 0 else b""
-        operation = Operation(0, Kind.UPLOAD, uploading.SPACE, KEY, CLIENT, upload, part)
-        operation.size, operation.offset = len(PICTURE), offset
+    for offset in (-1, 0, PART_BYTES, len(content)):
+        part = content[offset : offset + PART_BYTES] if offset >= 0 else b""
+        operation = Operation(0, Kind.UPLOAD, uploading.SPACE, key, CLIENT, upload, part)
+        operation.size, operation.offset = len(content), offset
         await stage.traffic.insist(operation)
-    picture = {"hash": hashlib.sha256(PICTURE).hexdigest(), "size": len(PICTURE), "upload": upload, "media_type": "image/png"}
-    await _send(stage, uploading.SPACE, "hang", name="picture", picture=picture)
+    picture = {"hash": hashlib.sha256(content).hexdigest(), "size": len(content), "upload": upload, "media_type": "image/png"}
+    await _send(stage, uploading.SPACE, "hang", key, name=name, picture=picture)

@@ -431,6 +431,7 @@ _episode()(file_episodes.file_of_lost_log)
 _episode(archive=PROMPT)(file_episodes.file_after_loaded_base)
 _episode(archive=PROMPT, quiet=True)(file_episodes.file_with_stale_map)
 _episode(archive=PROMPT, quiet=True)(file_episodes.file_with_corrupt_index)
+_episode(shards=2, archive=PROMPT, quiet=True, extra_ms=10_000.0)(file_episodes.file_in_previous_archive)
 _episode(archive=PROMPT, quiet=True, extra_ms=15_000.0)(file_episodes.file_with_corrupt_copy)
 
 
@@ -639,6 +640,9 @@ _episode(nodes=4, quiet=True)(range_episodes.reserve_of_abandoned_child)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.line_without_base_retained)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.repeated_fork_retained)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=15_000.0)(archive_episodes.abandoned_child_retained)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=20_000.0, truncates=True)(
+    archive_episodes.repeated_child_retained
+)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.lost_before_fork)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.system_lost_before_fork)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.base_before_fork)

@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from functools import partial
+from itertools import count
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from chaos.checkers.violation import Violation
 from chaos.sim import uploading
 from chaos.sim.disasters.archive_episodes import KEY, PICTURE, hang_picture
 from chaos.sim.disasters.strikes import LOOK_S, until
+from chaos.sim.disasters.traffic import CLIENT
 from chaos.sim.world import SPACES
 from cluster.archive.files import FileName
 from cluster.archive.names import DAY_MS, FILES, day_of
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.session.operations import Kind, Operation
 from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import key_hash
 from cluster.storage import keys
@@ -137,6 +143,57 @@ async def file_with_corrupt_copy(stage: Stage) -> None:
     if not files.has(HASH):
         raise Violation("losses", "a large file counts as gone, although the archive has an intact copy")
     del objects[newer]
+
+
+async def file_in_previous_archive(stage: Stage) -> None:
+    """During a rolling change of the archive, two leaders have a file to ship. The one with the previous archive is first.
+
+    Its document then drops the file, so nothing verifies the file in the new archive.
+    """
+    world = stage.world
+    await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
+    await stage.complete_archive()
+    shard_of = partial(world.nodes[N1].core.router.map.shard_of, uploading.SPACE)
+    kept, moved = shard_of(KEY), next(key for key in map(str, count()) if shard_of(key) != shard_of(KEY))
+    await stage.elect(shard_of(moved), N2)
+    world.stores.replace()
+    world.archives.exchanging = True
+    stage.restart(N1, N3)
+    await stage.elect(shard_of(moved), N2)
+    await stage.elect(kept, N1)
+    core = world.nodes[N1].core
+    hold = core.replicas[kept].archive
+    assert core.archiver is not None, "the episode has an archive"
+    assert hold is not None, "the episode has an archive"
+    identity = core.archiver.identity
+    await until(lambda: hold.archived.archive == identity.id and hold.archived.base > 0 and hold.archived.files_checked)
+    stage.stall_uploads(N1, N2, prefix=FILES)
+    await hang_picture(stage, name="earlier", content=PICTURE + b"!")  # the next file waits behind this one
+    await hang_picture(stage)
+    await hang_picture(stage, key=moved)
+    await until(lambda: core.replicas[shard_of(moved)].stored.names_file(HASH))  # a later reference would clear the flag
+    await stage.ship()
+    stage.resume_uploads(N2)
+    await until(lambda: (file := core.files.store.find(HASH)) is not None and file.archived)
+    setattr(core.archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010 (as if it were one of thousands)
+    stage.resume_uploads(N1)
+    take_down = msgspec.json.encode({"name": "picture"})
+    await stage.traffic.insist(Operation(0, Kind.SEND, uploading.SPACE, moved, CLIENT, "take_down", take_down))
+
+    def save(core: NodeCore, now_ms: float) -> None:
+        replica = core.replicas[shard_of(moved)]
+        replica.save_some(replica.applied, core._turn)
+
+    for node in world.machines.existing:  # a reference stays indexed until its checkpoint is replaced
+        while node.core.replicas[shard_of(moved)].stored.names_file(HASH):
+            node.ask(save)
+            await asyncio.sleep(LOOK_S)
+    await stage.housekeep()
+    stage.restart(N2)
+    world.archives.exchanged(emptied=False)
+    await stage.complete_archive()
+    if not _is_archived(stage):
+        raise Violation("archives", "`moot status` has no finding, but only the previous archive has a referenced file")
 
 
 def _is_archived(stage: Stage) -> bool:
