@@ -39,6 +39,7 @@ removal_episodes.py    episodes in which a recovery fails to keep or to stop a r
 rerun_episodes.py      episodes in which a recovery depends on an earlier run's plan or record
 split_episodes.py      episodes in which the archive is missing one side of a split
 survivor_episodes.py   episodes in which a surviving replica has data that it cannot serve
+unsurveyed_episodes.py episodes in which a node erases a copy that no plan has given up
 stage.py               the actions from which episodes are written
 traffic.py             the workload: clients, splits, moves and deployments
 operator.py            the operator, who follows the recommendations of `moot status`

@@ -8,7 +8,8 @@ from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.operator import Interrupted
-from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, elect_and_archive
+from chaos.sim.disasters.overlap_episodes import LAST_KEY
+from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, delete_bases, elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.core.replicas.unapplied import unapplied_splits
@@ -138,3 +139,62 @@ async def grandchild_behind_recovered_parent(stage: Stage) -> None:
             has = f"{N4} has shard {grandchild} up to {nodes[N4].core.replicas[child].applied}"
             raise Violation("losses", f"{has}, but the plan keeps {order.kept[1]} without --give-up: {order.caution!r}")
     stage.remove_cause(number)
+
+
+async def archive_ahead_of_unapplied_cession(stage: Stage) -> None:
+    """Only the parent's archived log has the last commands of a lost child.
+
+    The parent's replica has an older copy in a later timeline, because it was recovered, and halted before it ceded the range.
+    """
+    world = stage.world
+    await elect_and_archive(stage, system=N4)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(PARENT, [N1])
+    stage.partition(N1)
+    await stage.write([LAST_KEY], times=10)
+    written = world.journals.commands[LAST_KEY][-1].logged
+    await stage.ship()
+    stage.stall_uploads(*world.names)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N5)
+    await stage.elect(child, N5)
+    await stage.demote_followers(child)
+    stage.destroy(N2, N3)
+    await stage.interrupt_recovery(PARENT, N2, N3)  # without --archive, and the child has its quorum
+    stage.destroy(N5)
+    await until(lambda: PARENT in world.nodes[N1].core.replicas and world.nodes[N1].core.replicas[PARENT].health.halted)
+    stage.lose_log(PARENT, N1)
+    await until(lambda: PARENT not in world.nodes[N1].core.replicas)
+    plan = await stage.dry_run(N2, N3, N5, only=ALL, archive=True)
+    order = next(each for each in plan.shards if each.shard == child)
+    if order.archived is None and "archive" not in order.caution:
+        keeps = f"keeps {order.kept[1]} from the {order.origin}: {order.caution!r}"
+        raise Violation("losses", f"the archive has shard {child} up to {written}, but the plan {keeps}")
+    stage.remove_cause(number)
+    stage.use_archive()
+    stage.resume_uploads(*world.names)
+
+
+async def parent_with_only_narrow_base(stage: Stage) -> None:
+    """Only the parent's log from entry 1 has a lost child. Their split is in a gap, and the parent's only base follows it."""
+    world = stage.world
+    await elect_and_archive(stage, system=N2)
+    stage.stall_uploads(*world.names)
+    await stage.write([stage.key_in(PARENT)])
+    await stage.ship()
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N4)
+    await stage.elect(child, N4)
+    await stage.demote_followers(child)
+    await stage.move(child, N2, N5)
+    await stage.elect(PARENT, N2)
+    await stage.cut_log(PARENT)
+    delete_bases(stage)
+    stage.resume_uploads(N2)
+    await base_of(stage, PARENT)
+    stage.destroy(N3, N4, N5)
+    plan = await stage.dry_run(N3, N4, N5, only=ALL, archive=True)
+    if child in plan.dead:
+        raise Violation("losses", f"shard {child} is to start empty, although its parent's archived log has its documents")
+    stage.resume_uploads(*world.names)

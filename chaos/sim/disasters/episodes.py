@@ -33,6 +33,7 @@ from chaos.sim.disasters import (
     rerun_episodes,
     split_episodes,
     survivor_episodes,
+    unsurveyed_episodes,
     upgrade_episodes,
 )
 from chaos.sim.disasters.plan import BACKLOG_BYTES, BACKLOG_COMMANDS
@@ -853,3 +854,10 @@ _episode(nodes=6, quiet=True, extra_ms=20_000.0)(ancestor_episodes.grandchild_be
 _episode(nodes=4, archive=SMALL_BACKLOG, quiet=True, extra_ms=20_000.0)(removal_episodes.survivor_beside_loaded_base)
 _episode(archive=PROMPT, quiet=True, extra_ms=20_000.0)(removal_episodes.unknown_node_meets_loaded_base)
 _episode(quiet=True, extra_ms=20_000.0)(removal_episodes.later_line_readable_again)
+_episode(quiet=True, extra_ms=60_000.0)(unsurveyed_episodes.unknown_node_with_earlier_fence)
+_episode(quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.unknown_node_with_lost_logs)
+_episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.loaded_base_meets_corrupt_voter)
+_episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
+    ancestor_episodes.archive_ahead_of_unapplied_cession
+)
+_episode(nodes=5, archive=SMALL_BACKLOG, quiet=True, extra_ms=20_000.0)(ancestor_episodes.parent_with_only_narrow_base)

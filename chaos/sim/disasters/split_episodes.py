@@ -109,7 +109,7 @@ async def parent_without_base(stage: Stage) -> None:
     await stage.ship()
     stage.stall_uploads(*stage.world.names)
     await _lose_child(stage)
-    _delete_bases(stage)
+    delete_bases(stage)
     await stage.recover()
     stage.resume_uploads(*stage.world.names)
 
@@ -129,7 +129,7 @@ async def split_in_continued_log(stage: Stage) -> None:
     await stage.write([stage.key_in(PARENT)], times=8)
     await stage.ship()
     stage.destroy(N2, N3)
-    _delete_bases(stage)
+    delete_bases(stage)
     for path in outdated:
         del stage.world.stores.bucket.objects[path]
     await stage.recover()
@@ -174,7 +174,7 @@ async def base_of(stage: Stage, shard: ShardId) -> None:
     await until(lambda: any(is_end(path.partition("/")[2]) for path in objects))
 
 
-def _delete_bases(stage: Stage) -> None:
+def delete_bases(stage: Stage) -> None:
     """Delete all bases except those of the system shard."""
     objects = stage.world.stores.bucket.objects
     for path in list(objects):

@@ -1,0 +1,111 @@
+"""Episodes in which a node erases a copy that no plan has given up. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.plan_episodes import replace_by_newcomers
+from chaos.sim.disasters.strikes import until
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
+FIRST = ShardId(1)
+ROUNDS = 15
+
+
+async def unknown_node_with_earlier_fence(stage: Stage) -> None:
+    """Like `unknown_node_returns`, but the node has taken part in a recovery while the survivor was partitioned."""
+    world = stage.world
+    for shard in (SYSTEM_SHARD, FIRST):
+        await stage.elect(shard, N2)
+    (name,) = await replace_by_newcomers(stage, N1)
+    await world.machines.add()
+    spare = world.machines.existing[-1]
+    await stage.move(FIRST, N2, spare.name)
+    await stage.elect(FIRST, spare.name)
+    await stage.demote_followers(FIRST)
+    await stage.housekeep()
+    world.machines.destroy([spare])
+    command = world.loop.begin(stage.try_recovery(spare.name))
+    await until(lambda: all(node.core.barred for node in world.machines.existing))
+    command.cancel()
+    await stage.housekeep()  # the fences are durable
+    world.nodes[name].kill(1.0)
+    stage.destroy(N2, N3)
+    await stage.try_recovery(N2, N3)
+    await _check_keeps(stage, name)
+
+
+async def unknown_node_with_lost_logs(stage: Stage) -> None:
+    """Like `unknown_node_returns`, but the node's logs count as lost, so that it runs no replica."""
+    (name,) = await replace_by_newcomers(stage, N1)
+    node = stage.world.nodes[name]
+    await stage.housekeep()
+    stage.destroy(N2, N3)
+    stage.partition(name)
+    for shard in list(node.core.replicas):
+        stage.lose_log(shard, name)
+    await stage.housekeep()
+    node.kill(1.0)
+    stage.end_partitions()
+    await stage.try_recovery(N2, N3)
+    await _check_keeps(stage, name)
+
+
+async def _check_keeps(stage: Stage, name: NodeId) -> None:
+    """Start a node that a recovery has missed, and check that it keeps its copy. Then destroy it."""
+    node = stage.world.nodes[name]
+    stage.world.story.leaving.add(name)
+    node.restart()
+    await until(lambda: node.up)
+    record = node.core._held.records[FIRST]
+    own = record.replica or record.lost
+    for _ in range(ROUNDS):
+        await stage.housekeep()
+        if not node.up:
+            break
+        record = node.core._held.records[FIRST]
+        if own not in (record.replica, record.lost) and FIRST not in node.core.recovery.reserved:
+            raise Violation("losses", f"{name} has erased the last copy of acknowledged commands, and no plan has named it")
+    stage.destroy(name)
+
+
+async def loaded_base_meets_corrupt_voter(stage: Stage) -> None:
+    """A base replaces a reserve beside a corrupt voter. After an interruption, the node restarts and the archive is lost."""
+    world, node = stage.world, stage.world.nodes[N1]
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    await stage.write()
+    await stage.complete_archive()
+    stage.partition(N1)
+    await stage.write()
+    await stage.housekeep()  # N2 has the longest log
+    stage.ignore_invitations(N1, FIRST)
+    stage.ignore_history(N4)
+    stage.destroy(N3)
+    await stage.try_recovery(N3)
+    await until(lambda: FIRST in node.core.recovery.reserved)
+    stage.postpone_release(N1)
+    await stage.add_voter(FIRST, N4)
+    await stage.write()
+    await stage.ship()
+    await stage.housekeep()
+    stage.corrupt(FIRST, N4)
+    stage.destroy(N2)
+    command = world.loop.begin(stage.try_recovery(N2, N3))
+    replicas = node.core.replicas
+    await until(lambda: command.done() or (FIRST in replicas and replicas[FIRST].raft.configuration.loaded), 0.0005)
+    command.cancel()
+    await stage.housekeep()
+    stage.restart(N1)
+    await until(lambda: node.up)
+    for _ in range(3):
+        await stage.housekeep()
+    world.stores.bucket.objects.clear()
+    world.archives.exchanged(emptied=True)
+    if FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
+        raise Violation("losses", f"{N1} has erased the only intact copy of shard {FIRST} at the notice of a corrupt voter")
