@@ -92,12 +92,10 @@ class HistoryShipper:
         content = [(row.first_index, row.count, row.body) for row in rows]
         self.waits = True
         encode = partial(encode_history, cluster, self._metadata.semantics, name, content)
-        self._uploads.add(Upload(name, encode), partial(self._stored, self._until, until))
+        self._uploads.add(Upload(name, encode), partial(self._stored, until))
 
-    def _stored(self, since: Place, until: Place, now_ms: float) -> None:
-        self.waits = False
-        if self._until == since:  # otherwise the document has started over
-            self._until = until
+    def _stored(self, until: Place, now_ms: float) -> None:
+        self.waits, self._until = False, until
         self.on_arrived(now_ms)
 
 
