@@ -305,7 +305,7 @@ class Recovery:
                 await self._checked_statuses()
             await self._safety.run(self._survivors, self._surveys, plan)  # in every round, because a node may have joined
             try:
-                await self._bar(agreed.lost, plan)
+                await self._bar(sorted({*agreed.lost, *plan.lost}), plan)
                 recovered = await self._run_round(replace(plan, dead=agreed.dead), agreed, reason)
             except StaleConfiguration:  # a log has grown since the plan was made, or a node is not ready
                 if idle == IDLE_ROUNDS_MAX - 1:

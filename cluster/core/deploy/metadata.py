@@ -75,7 +75,8 @@ class MetadataSync:
 
     def take(self, metadata: ClusterMetadata) -> bool:
         """Adopt and persist `metadata` if it is newer. Returns whether it was adopted."""
-        if self._replicas and (recovery := missed_recovery(self._metadata.current, metadata, self._node, self._barred)):
+        recovery = missed_recovery(self._metadata.current, metadata, self._node, self._barred)
+        if recovery is not None and self._lifecycle.has_copies:
             self.fenced = why_stopped(self._node, recovery)
             return False
         peers, before = list(self._peers), self._metadata.current

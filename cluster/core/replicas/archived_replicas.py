@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from cluster.core.context import CoreContext
 from cluster.core.replicas.held import HeldReplicas
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
-from cluster.core.replicas.quorum_recovery import NOBODY, QuorumRecovery
+from cluster.core.replicas.quorum_recovery import QuorumRecovery
 from cluster.core.replicas.survivors import Survivors
 from cluster.errors import InvalidRequest, NoReplica, StaleConfiguration, StorageDamaged
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
@@ -34,6 +34,7 @@ from cluster.raft.events import Receive
 from cluster.raft.lineage import UNFORKED, Lineage
 from cluster.raft.log import runs_after
 from cluster.raft.messages import AppendEntries, Configuration, HardState, Run, SnapshotMeta
+from cluster.raft.state import NOBODY
 from cluster.shard.messages.ready import InviteItem
 from cluster.shard.persistence.snapshot import Piece, ShardMetadata
 from cluster.shard.replica import ShardReplica

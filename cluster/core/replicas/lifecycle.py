@@ -113,6 +113,11 @@ class ReplicaLifecycle:
         """The shard map with which the replicas were last compared."""
         self.map_changed()
 
+    @property
+    def has_copies(self) -> bool:
+        """Whether this node has a replica, whether running or stopped, or a reserve."""
+        return bool(self._replicas or self._held.lost or self._held.reserved)
+
     # -- creation ----------------------------------------------------------------------------------------------------
 
     def on_stray(self, node: NodeId, item: RaftItem) -> None:
@@ -344,6 +349,8 @@ class ReplicaLifecycle:
         replica = self._replicas.get(item.shard)
         if replica is None or replica.replica != item.replica or self._awaits_record(item.shard, item.term):
             return
+        if self._recovery.is_loaded(replica):
+            return  # the notice concerns the replica that the base has replaced
         raft = replica.raft
         known = (item.replica, self._node) in raft.committed_configuration.places
         if known and item.index <= raft.committed_configured_index:

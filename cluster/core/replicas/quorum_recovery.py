@@ -52,13 +52,13 @@ from cluster.placement.surveys import Ceilings, Continuation, Extent, ShardStart
 from cluster.raft.configuration import encode, highest_of, single_survivor
 from cluster.raft.effects import Persist
 from cluster.raft.messages import Configuration, HardState, Message, RequestVote, Run
+from cluster.raft.state import NOBODY
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage, Unsalvageable
 from cluster.shardmap.map import Split
 from cluster.shardmap.recoveries import recorded_system_fork, recorded_system_replica
 
-NOBODY = ReplicaId(0)
 _Damage = tuple[ShardId, Extent]
 """A copy that is corrupt, or whose log a salvage would cut off."""
 

@@ -4,7 +4,7 @@ A recovery accounts for every node that a survivor knows. If the survivors misse
 newer replicas. The recovered shards would replace those like any stale replicas, without the operator's consent.
 
 Such a node therefore stops when it learns of the recovery, and keeps its data. It can tell that it was not surveyed, because
-every surveyed node fences the lost nodes before the recovery is recorded.
+every surveyed node fences all of the lost nodes before the recovery is recorded.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def missed_recovery(known: ClusterMetadata, offered: ClusterMetadata, node: Node
         return None
     for each in reversed(offered.recoveries):
         if each.lost and any(row.shard == SYSTEM_SHARD for row in each.shards):
-            is_accounted_for = each in known.recoveries or node in each.lost or not barred.isdisjoint(each.lost)
+            is_accounted_for = each in known.recoveries or node in each.lost or barred >= set(each.lost)
             return None if is_accounted_for else each
     return None
 
