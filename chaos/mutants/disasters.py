@@ -210,8 +210,25 @@ def loaded_replica_removes_peers(patch: Patch) -> None:
 
 @mutant("a parent's later timeline hides a grandchild's copy", _in("grandchild-behind-recovered-parent"), checker="losses")
 def ceded_range_ranked_by_later_line(patch: Patch) -> None:
-    for module in (recovery_ranges, surveys):
-        patch.set(module, "line_at", lambda at, line, splits: line)
+    patch.set(surveys, "line_at", lambda at, line, splits: line)
+
+
+@mutant("only running replicas make an unsurveyed node stop", _in("unknown-node-with-lost-logs"), checker="losses")
+def stopped_copies_overlooked(patch: Patch) -> None:
+    patch.set(lifecycle.ReplicaLifecycle, "has_copies", property(lambda own: bool(own._replicas)))
+
+
+@mutant("a node counts as surveyed because of an earlier fence", _in("unknown-node-with-earlier-fence"), checker="losses")
+def earlier_fence_trusted(patch: Patch) -> None:
+    def missed_recovery(known: Any, offered: Any, node: NodeId, barred: Any) -> Any:
+        return None if barred else before(known, offered, node, barred)
+
+    before = patch.set(metadata, "missed_recovery", missed_recovery)
+
+
+@mutant("a loaded replica obeys a notice of its removal", _in("loaded-base-meets-corrupt-voter"), checker="losses")
+def loaded_replica_removed(patch: Patch) -> None:
+    patch.set(quorum_recovery.QuorumRecovery, "is_loaded", lambda *_: False)
 
 
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
@@ -495,7 +512,8 @@ def base_dropped(patch: Patch) -> None:
 
 @mutant("a parent that has yet to cede a range outranks its child", _in("cession-behind-halt"), checker="losses")
 def ceded_range_in_new_line(patch: Patch) -> None:
-    patch.set(recovery_ranges, "line_at", lambda at, line, splits: line)
+    for module in (recovery_ranges, surveys):
+        patch.set(module, "line_at", lambda at, line, splits: line)
 
 
 @mutant("a cession of an earlier recovery deletes the last copy", _in("cession-of-last-copy"), checker="losses")

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode as _in
 from cluster.archive import packs
-from cluster.archive.retention import Fork
+from cluster.archive.retention import Fork, Needed
 from cluster.core import node_metadata
 from cluster.core.archiving import archiver as archiving
 from cluster.core.archiving import bases, logs, ownership
@@ -666,3 +666,22 @@ def old_commands_not_shipped_again(patch: Patch) -> None:
 @mutant("an erasure is dated by the timeline that shipped it again", _in("expired-erasure-shipped-again"), checker="losses")
 def reshipped_erasure_misdated(patch: Patch) -> None:
     patch.set(LogLineages, "committed_in", lambda lines, shard, number, index: number)
+
+
+@mutant("retention takes an abandoned child's base for its successor's", _in("repeated-child-retained"), checker="archives")
+def base_of_earlier_child_trusted(patch: Patch) -> None:
+    patch.set(Needed, "lacks_base_for", lambda needed, part: False)
+
+
+@mutant("a leader trusts a peer that uploaded a file to another archive", _in("file-in-previous-archive"), checker="archives")
+def file_of_other_archive_trusted(patch: Patch) -> None:
+    def next_shipment(shipper: FileShipper) -> Any:
+        shipment = before(shipper)
+        return None if shipment is not None and shipment.in_doubt and not shipment.withdrawn else shipment
+
+    before = patch.set(FileShipper, "_next", next_shipment)
+
+
+@mutant("a parent's base after its split hides its earlier range", _in("parent-with-only-narrow-base"), checker="losses")
+def range_before_first_base_unknown(patch: Patch) -> None:
+    patch.set(survivors, "_widened", lambda archive, catalog, known: dict(known))

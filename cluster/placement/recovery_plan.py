@@ -20,6 +20,7 @@ from cluster.placement.surveys import (
     Recency,
     ShardStart,
     line_at,
+    recency_at,
 )
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shardmap.map import MapState, Placement
@@ -172,6 +173,10 @@ class ShardRecovery:
     def reach(self) -> Recency:
         """Like `recency`, but for the full `extent`."""
         return self.extent.line, self.log_start, self.extent.index
+
+    def reach_at(self, at: int) -> Recency:
+        """Like `reach`, for a hash that the source may have yet to split off."""
+        return recency_at(at, self.log_start, self.extent, self.splits)
 
     @property
     def continuation(self) -> Continuation:

@@ -30,7 +30,7 @@ from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.recovery_plan import Cession, Origin, ShardRecovery
 from cluster.placement.recovery_sources import Sources
-from cluster.placement.surveys import SurvivingReplica, line_at
+from cluster.placement.surveys import SurvivingReplica, line_at, recency_at
 from cluster.shardmap.hashing import HASH_SPACE
 
 
@@ -96,12 +96,8 @@ def _endangered_copies(
 
 def _is_newer(replica: SurvivingReplica, start: int, order: ShardRecovery) -> bool:
     """Return whether a replica that starts at hash `start` has a newer copy of a planned range than the range's source."""
-    own_line, (line, log_start, index) = replica.line, order.recency
-    if start < log_start:
-        own_line = line_at(order.start, own_line, replica.splits)
-    elif start > log_start:
-        line = line_at(start, line, order.splits)
-    return (own_line, start, replica.extent.index) > (line, log_start, index)
+    kept = min(order.recency, order.reach_at(order.start))  # a halted source may not apply all of its entries
+    return recency_at(order.start, start, replica.extent, replica.splits) > kept
 
 
 def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardId) -> NothingSurvives:
@@ -208,7 +204,7 @@ class _Walk:
             return limit
         found = sources.best(shard, at, loads=shard not in self._kept)
         parent = self._planned[self._reaching[-1][0]] if self._reaching else None
-        if parent is not None and (found is None or (found.origin is Origin.ARCHIVE and not _outranks(found, parent))):
+        if parent is not None and (found is None or (found.origin is Origin.ARCHIVE and found.reach <= parent.reach_at(at))):
             found = replace(
                 parent, shard=shard, origin=Origin.PARENT, start=at, end=self._reaching[-1][1], cessions=(), rebuilt=()
             )
@@ -248,13 +244,6 @@ class _Walk:
         for shard, _ in self._reaching:
             cession = Cession(at, child, creates and shard == self._reaching[-1][0])
             self._planned[shard] = replace(self._planned[shard], cessions=(cession, *self._planned[shard].cessions))
-
-
-def _outranks(archived: ShardRecovery, parent: ShardRecovery) -> bool:
-    """Return whether the archive has a newer copy of a range than a survivor that has not split it off yet."""
-    if archived.log_start > parent.log_start:
-        return archived.extent.line >= line_at(archived.start, parent.extent.line, parent.splits)
-    return archived.reach > parent.reach
 
 
 def _next(boundaries: list[int], at: int) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
@@ -72,6 +72,11 @@ class LoggedSplit:
 def line_at(at: int, line: int, splits: Iterable[LoggedSplit]) -> int:
     """Return the timeline of one hash in a copy whose log ends in `line` and has these unapplied splits."""
     return min([line, *[each.line for each in splits if each.at <= at and each.line is not None]])
+
+
+def recency_at(at: int, log_start: int, extent: Extent, splits: Sequence[LoggedSplit]) -> Recency:
+    """Return the recency of one hash in a copy with these unapplied splits. It ends where the hash leaves the log."""
+    return line_at(at, extent.line, splits), log_start, min([extent.index, *[each.index for each in splits if each.at <= at]])
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,13 +213,15 @@ class StoredCopy:
             if replica.log_unreadable:
                 return True
             replica = replace(replica, line=max(replica.line, line))
-        # The indexes of an ancestor's log say nothing about a descendant, unless that was loaded from such a log.
-        if self.start > source.log_start and not replica.loaded:
-            return replica.line >= line_at(self.start, line, source.splits)
-        if replica.shard == source.shard or self.start >= source.log_start:
-            return replica.has_more_than(source.extent)
-        # A descendant has all that its ancestor had of its range, unless a later recovery abandoned the descendant.
-        return line_at(source.start, replica.line, replica.splits) > line
+        at = max(self.start, source.start)
+        own = recency_at(at, self.start, replica.extent, replica.splits)
+        kept = recency_at(at, source.log_start, source.extent, source.splits)
+        if self.start > source.log_start:
+            is_same_log = replica.loaded  # it may have come from that ancestor
+        else:
+            has_left = (own[0], kept[0]) != (replica.line, line)  # a log has forked since the range left it
+            is_same_log = (replica.shard == source.shard or self.start == source.log_start) and not has_left
+        return replica.has_more_than(source.extent) if is_same_log else own > kept
 
     def reaches(self, source: Continuation) -> bool:
         """Return whether this copy has all entries of a source whose first hash it covers, or has superseded them since."""

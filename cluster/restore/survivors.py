@@ -289,14 +289,15 @@ class ArchiveSource:
 def _widened(archive: Archive, catalog: Catalog, known: Mapping[ShardId, Interval]) -> dict[ShardId, Interval]:
     """Return the widest range that each shard is known to have owned.
 
-    If the archive has neither a base nor the split of a shard, only the documents that its log created reveal a wider range.
+    If the archive lacks a split before a shard's first base, only the documents that its log created reveal the wider range.
     """
     widened, ends = dict(known), sorted({end for _, end in known.values()})
     for shard, (start, end) in known.items():
         lines = catalog.lines.of(shard).values()
-        if shard != SYSTEM_SHARD and not any(line.bases for line in lines):
+        if shard != SYSTEM_SHARD and end < HASH_SPACE:
+            based = min([base.name.point for line in lines for base in line.bases], default=NEVER)
             entries = [each for line in lines for part in line.chains()[:1] if part[0].first == 1 for each in part]
-            highest = max(_created_hashes(archive, entries), default=start)
+            highest = max(_created_hashes(archive, [each for each in entries if each.first <= based]), default=start)
             widened[shard] = start, max(end, ends[bisect_right(ends, highest)])
     return widened
 
