@@ -19,6 +19,7 @@ episodes.py            the registry of episodes, and the basic ones
 ancestor_episodes.py   episodes in which a plan compares a position in a child's log with one in its parent's
 archive_episodes.py    episodes in which the archive keeps its ID but loses data
 base_episodes.py       episodes in which a base counts as complete, but a restore needs more
+cold_episodes.py       episodes in which a restore replays commands that were logged around an offload
 copy_episodes.py       episodes in which only a replica of the parent shard has a child's range
 election_episodes.py   episodes in which voters could elect a leader beside a recovered shard
 erasure_episodes.py    episodes in which a survivor ships an old erasure again

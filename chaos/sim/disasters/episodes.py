@@ -14,6 +14,7 @@ from chaos.sim.disasters import (
     ancestor_episodes,
     archive_episodes,
     base_episodes,
+    cold_episodes,
     copy_episodes,
     election_episodes,
     erasure_episodes,
@@ -813,6 +814,7 @@ _episode(archive=PROMPT, quiet=True)(identity_episodes.foreign_archive)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.unread_foreign_archive)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.foreign_archive_lost_log)
 _episode(archive=PROMPT, quiet=True)(identity_episodes.restored_node_lost)
+_episode(archive=COLD, quiet=True, extra_ms=10_000.0)(cold_episodes.link_behind_offload)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True)(overlap_episodes.younger_child_at_same_hash)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True)(overlap_episodes.orphan_at_abandoned_hash)
 _episode(nodes=4, archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(overlap_episodes.abandoned_child_after_erasure)
