@@ -102,6 +102,7 @@ class RequestTracker:
         "_ended",
         "_fanout",
         "_in_hand",
+        "_moved_at",
         "_only_commands",
         "_proposals",
         "_reader",
@@ -140,6 +141,8 @@ class RequestTracker:
         self._in_hand: list[Waiting] = NO_ITEMS
         """The operations that were being processed, and so were in no queue, when an unexpected exception was raised."""
         self._proposals = NOTHING_PROPOSED
+        self._moved_at = 0
+        """The index of this leader's last entry that offloads or reloads documents. It outlasts `answer_all`."""
         self._reads = WaitingReads(reader.waiting_watches)
         self._creations: Creations | None = None
         self.clock = clock
@@ -278,8 +281,10 @@ class RequestTracker:
 
     @property
     def _entries_in_flight(self) -> bool:
-        """Whether new commands must wait, because proposed entries are uncommitted or a split has not been applied."""
+        """Whether new commands must wait, because proposed entries are uncommitted, or a split or offload is unapplied."""
         replica = self._replica
+        if replica.applied < self._moved_at and self._refusal() is None:
+            return True
         uncommitted = replica.raft.commit_index < replica.raft.last_index
         # A leader whose Raft has stopped never learns of a commit, so it must reject commands instead of queueing them.
         return (uncommitted and replica.leads and replica.health.may_vote) or self._proposals.has_split
@@ -294,6 +299,7 @@ class RequestTracker:
     def stop_leading(self) -> None:
         """Reject commands until the next call to `lead`, because leadership has ended or a new term has started."""
         self.led_term = None
+        self._moved_at = 0
         self._reader.term = 0
         self.leader_tasks = None
 
@@ -527,8 +533,8 @@ class RequestTracker:
         causes = self.leader_tasks.causes if own_commands and self.leader_tasks is not None else NO_ITEMS
         made = self._batcher.make_entries(arrived, time_ms, turn, own_commands, causes)
         entries = made.entries
-        if shelving:
-            entries.insert(0, self._batcher.entry_of(shelving, time_ms))
+        if shelving:  # last, so that a command for one of its documents cancels the offload instead of meeting the stub
+            entries.append(self._batcher.entry_of(shelving, time_ms))
         self._await_records(made.shelved, turn)
         if made.left and self._admission is not None:
             self._admission.put_back(made.left, now_ms)
@@ -557,6 +563,8 @@ class RequestTracker:
             return
         for place, (_, origins, commands) in enumerate(entries):
             self._note_proposed(Proposed(LogIndex(ticket.first + place), ticket.term, origins, commands))
+        if shelving:
+            self._moved_at = ticket.last
         if self._admission is not None:
             self._admission.proposed(ticket.last)
         traces = self._shared.traces

@@ -6,6 +6,10 @@ fetches the checkpoints (`cluster.core.archiving.fetching`). If the archive does
 rejected.
 
 Invariant: every queued operation receives exactly one reply. Operations on the same document keep their order.
+
+Invariant: no command that would change a document is logged between its offload and its reload, because the stub would reject
+it and a restored cluster would run it. `RequestTracker` proposes these commands last in their batch, and starts no other batch
+until they are applied. From then on, the batcher and the leader's tasks see the stub. Heals are the exception.
 """
 
 from __future__ import annotations
