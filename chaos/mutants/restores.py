@@ -59,6 +59,7 @@ from cluster.restore.stale import StaleCopies
 from cluster.restore.stubs import Stub
 from cluster.shard.archived import Archived, LogHold
 from cluster.shard.model import causes
+from cluster.shard.proposals.batcher import Batcher, Made
 from cluster.shard.purging import Proposer
 from cluster.shard.replica import ShardReplica
 
@@ -410,6 +411,20 @@ def rollback_forgotten(patch: Patch) -> None:
 @mutant("a leader shelves documents into a store that only it uses", _in("leader-with-own-archive"), checker="losses")
 def shelved_into_own_archive(patch: Patch) -> None:
     patch.set(Archiver, "_shares_archive", lambda archiver, node: node in archiver._archiving)
+
+
+@mutant("an offload is logged ahead of the other commands of its batch", _in("link-behind-offload"), checker="states")
+def offload_logged_first(patch: Patch) -> None:
+    class OffloadFirst(list[Any]):
+        def append(self, entry: Any) -> None:
+            self.insert(0, entry)
+
+    def make_entries(*arguments: Any) -> Made:
+        made: Made = original(*arguments)
+        made.entries = OffloadFirst(made.entries)
+        return made
+
+    original = patch.set(Batcher, "make_entries", make_entries)
 
 
 @mutant("a leader finds a file's shard only in its shard map", _in("file-with-stale-map"), checker="archives")
