@@ -146,13 +146,63 @@ async def archive_ahead_of_unapplied_cession(stage: Stage) -> None:
 
     The parent's replica has an older copy in a later timeline, because it was recovered, and halted before it ceded the range.
     """
+    child, number, written = await _lose_child_before_cession(stage, commands=10)
+    plan = await stage.dry_run(N2, N3, N5, only=ALL, archive=True)
+    order = next(each for each in plan.shards if each.shard == child)
+    if order.archived is None and "archive" not in order.caution:
+        keeps = f"keeps {order.kept[1]} from the {order.origin}: {order.caution!r}"
+        raise Violation("losses", f"the archive has shard {child} up to {written}, but the plan {keeps}")
+    stage.remove_cause(number)
+    stage.use_archive()
+    stage.resume_uploads(*stage.world.names)
+
+
+async def archive_just_ahead_of_unapplied_cession(stage: Stage) -> None:
+    """Like `archive_ahead_of_unapplied_cession`, but the only archived command has the index of the fork."""
+    child, number, written = await _lose_child_before_cession(stage, commands=1)
+    stage.remove_cause(number)
+    stage.use_archive()
+    await stage.try_recovery(N2, N3, N5)
+    stage.resume_uploads(*stage.world.names)
+    if len((await stage.leader(child)).core.replicas[child].raft.configuration.lineage.forks) > 1:
+        raise Violation("losses", f"shard {child} continues from its parent's fork, although the archive has entry {written}")
+
+
+async def rerun_before_unapplied_cession(stage: Stage) -> None:
+    """Like `archive_ahead_of_unapplied_cession`, but the recovery is interrupted, and a rerun has no archive."""
+    world = stage.world
+    child, number, _ = await _lose_child_before_cession(stage, commands=10)
+
+    def interrupt(step: str) -> None:
+        if step == f"{N4} has fenced the lost nodes":
+            raise Interrupted
+
+    await stage.dry_run(N2, N3, N5, only=ALL, archive=True)  # waits until the survivors have noticed the loss
+    archive = world.stores.archive_of(world.machines.cluster)
+    work = Recovery(world.machines.places, frozenset({N2, N3, N5}), open_archive=lambda _: archive)
+    confirmed = await work.plan()
+    world.safety_copies.began(confirmed)
+    with suppress(Interrupted):
+        await work.carry_out(confirmed, "an episode", interrupt)
+    rerun = await stage.dry_run(N2, N3, N5, only=ALL)
+    told, kept = (next(each for each in plan.shards if each.shard == child) for plan in (confirmed, rerun))
+    if kept.reach_at(MIDDLE) < told.reach_at(MIDDLE) and not rerun.lowered:
+        less = f"up to {kept.reach_at(MIDDLE)[2]} instead of {told.kept[1]}"
+        raise Violation("losses", f"a rerun keeps shard {child} {less}, without --accept-less")
+    stage.remove_cause(number)
+    stage.use_archive()
+    stage.resume_uploads(*world.names)
+
+
+async def _lose_child_before_cession(stage: Stage, commands: int) -> tuple[ShardId, int, object]:
+    """Return the lost child, the number of the command that halts its parent, and the place of the last archived command."""
     world = stage.world
     await elect_and_archive(stage, system=N4)
     await stage.demote_followers(SYSTEM_SHARD)
     stage.postpone_rebuilds(N1)
     number = await stage.halt(PARENT, [N1])
     stage.partition(N1)
-    await stage.write([LAST_KEY], times=10)
+    await stage.write([LAST_KEY], times=commands)
     written = world.journals.commands[LAST_KEY][-1].logged
     await stage.ship()
     stage.stall_uploads(*world.names)
@@ -166,14 +216,7 @@ async def archive_ahead_of_unapplied_cession(stage: Stage) -> None:
     await until(lambda: PARENT in world.nodes[N1].core.replicas and world.nodes[N1].core.replicas[PARENT].health.halted)
     stage.lose_log(PARENT, N1)
     await until(lambda: PARENT not in world.nodes[N1].core.replicas)
-    plan = await stage.dry_run(N2, N3, N5, only=ALL, archive=True)
-    order = next(each for each in plan.shards if each.shard == child)
-    if order.archived is None and "archive" not in order.caution:
-        keeps = f"keeps {order.kept[1]} from the {order.origin}: {order.caution!r}"
-        raise Violation("losses", f"the archive has shard {child} up to {written}, but the plan {keeps}")
-    stage.remove_cause(number)
-    stage.use_archive()
-    stage.resume_uploads(*world.names)
+    return child, number, written
 
 
 async def parent_with_only_narrow_base(stage: Stage) -> None:
@@ -198,3 +241,33 @@ async def parent_with_only_narrow_base(stage: Stage) -> None:
     if child in plan.dead:
         raise Violation("losses", f"shard {child} is to start empty, although its parent's archived log has its documents")
     stage.resume_uploads(*world.names)
+
+
+async def abandoned_child_with_quorum(stage: Stage) -> None:
+    """A second recovery reaches an unknown node that is the only voter of a child, whose range the first recovery took over."""
+    world, node = stage.world, stage.world.nodes[N4]
+    await stage.elect(PARENT, N2)
+    await stage.write()
+    stage.partition(N1)
+    await world.machines.add()
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N4)
+    await stage.elect(child, N4)
+    await stage.demote_followers(child)
+    await stage.housekeep()
+    node.kill(1.0)
+    stage.destroy(N2, N3)
+    stage.partition(N4)
+    await stage.try_recovery(N2, N3)
+    await stage.write([LAST_KEY], times=10)
+    written = world.journals.commands[LAST_KEY][-1].logged
+    await world.machines.add()
+    await stage.add_voter(PARENT, N5)
+    await until(lambda: len(world.nodes[N1].core.replicas[PARENT].raft.configuration.voters) > 1)
+    world.machines.destroy([world.nodes[N5]])
+    node.restart()
+    await until(lambda: node.up)
+    with suppress(NothingSurvives):
+        await stage.dry_run(N5, only=ALL)
+        raise Violation("losses", f"{N1} has commands up to {written} in the range of shard {child}, but the plan drops them")
+    stage.destroy(N4)  # as the error advises

@@ -565,13 +565,13 @@ async def repeated_fork_retained(stage: Stage) -> None:
 
 async def abandoned_child_retained(stage: Stage) -> None:
     """A recovery abandons a child that has a base, and the split is repeated. Retention runs before the new child has one."""
-    await _archive_on_n2(stage)
+    await archive_on_n2(stage)
     stage.partition(N1)
     abandoned = await stage.split(FIRST, HASH_SPACE // 2)
-    await until(lambda: bool(_bases_of(stage, abandoned)))
+    await until(lambda: bool(bases_of(stage, abandoned)))
     stage.destroy(N2, N3)
     await stage.recover()
-    await stage.let_operator_work(lambda: _voters_on_n1(stage, FIRST) == 3)
+    await stage.let_operator_work(lambda: voters_on_n1(stage, FIRST) == 3)
     await stage.elect(FIRST, N1)
     await stage.write()
     await stage.complete_archive()
@@ -582,7 +582,7 @@ async def abandoned_child_retained(stage: Stage) -> None:
 async def repeated_child_retained(stage: Stage) -> None:
     """Like `abandoned_child_retained`, but the survivor has the plan of the split, so the new child gets the same ID."""
     core = stage.world.nodes[N1].core
-    await _archive_on_n2(stage)
+    await archive_on_n2(stage)
     while any(stage.world.nodes[name].core.replicas[FIRST].raft.snapshot.index < 2 for name in (N1, N2, N3)):
         await stage.write(times=4)  # a log from its first entry would need no base
         await stage.ship()
@@ -592,30 +592,30 @@ async def repeated_child_retained(stage: Stage) -> None:
     await stage.begin_split(FIRST, HASH_SPACE // 2)
     await until(lambda: bool(core.router.map.state.splits))
     child = core.router.map.state.splits[0].child
-    await until(lambda: bool(_bases_of(stage, child)))
+    await until(lambda: bool(bases_of(stage, child)))
     stage.destroy(N2, N3)
     stage.stall_uploads(*stage.world.names, prefix=f"{BASES}{child:05d}")
     stage.restart(N1)
     await stage.recover()
-    await stage.let_operator_work(lambda: _voters_on_n1(stage, FIRST) == 3)
+    await stage.let_operator_work(lambda: voters_on_n1(stage, FIRST) == 3)
     assert await stage.split(FIRST, HASH_SPACE // 2) == child, "the plan has survived"
     await _retain_after_base_of_parent(stage, child)
     stage.resume_uploads(*stage.world.names)
 
 
-async def _archive_on_n2(stage: Stage) -> None:
+async def archive_on_n2(stage: Stage) -> None:
     await stage.elect(SYSTEM_SHARD, N2)
     await stage.elect(FIRST, N2)
     await stage.write()
     await stage.complete_archive()
 
 
-def _bases_of(stage: Stage, shard: ShardId) -> list[Base]:
+def bases_of(stage: Stage, shard: ShardId) -> list[Base]:
     archive = stage.world.stores.archive_of(stage.world.machines.cluster)
     return [base for line in read_catalog(archive).lines.of(shard).values() for base in line.bases]
 
 
-def _voters_on_n1(stage: Stage, shard: ShardId) -> int:
+def voters_on_n1(stage: Stage, shard: ShardId) -> int:
     return len(voters_of(stage.world.nodes[N1].core.replicas[shard].raft.configuration))
 
 
@@ -625,12 +625,12 @@ async def _retain_after_base_of_parent(stage: Stage, child: ShardId) -> None:
     archive = world.stores.archive_of(world.machines.cluster)
     other = next(node for _, node in world.nodes[N1].core.replicas[FIRST].raft.configuration.places if node != N1)
     await stage.elect(FIRST, other)
-    while all(base.end.end == HASH_SPACE for base in _bases_of(stage, FIRST) if base.name.line):
+    while all(base.end.end == HASH_SPACE for base in bases_of(stage, FIRST) if base.name.line):
         await stage.write()
         await stage.ship()
     await stage.write()
     await stage.ship()
-    assert not any(base.name.line for base in _bases_of(stage, child)), "its leader cannot upload bases"
+    assert not any(base.name.line for base in bases_of(stage, child)), "its leader cannot upload bases"
     before = plan_restore(archive).pasts[child].last
     run_retention_days_later(stage)
     try:

@@ -32,6 +32,7 @@ from chaos.sim.disasters import (
     remedy_episodes,
     removal_episodes,
     rerun_episodes,
+    retention_episodes,
     split_episodes,
     survivor_episodes,
     unsurveyed_episodes,
@@ -434,6 +435,7 @@ _episode(archive=PROMPT)(file_episodes.file_after_loaded_base)
 _episode(archive=PROMPT, quiet=True)(file_episodes.file_with_stale_map)
 _episode(archive=PROMPT, quiet=True)(file_episodes.file_with_corrupt_index)
 _episode(shards=2, archive=PROMPT, quiet=True, extra_ms=10_000.0)(file_episodes.file_in_previous_archive)
+_episode(shards=2, archive=PROMPT, quiet=True, extra_ms=10_000.0)(file_episodes.file_flagged_before_election)
 _episode(archive=PROMPT, quiet=True, extra_ms=15_000.0)(file_episodes.file_with_corrupt_copy)
 
 
@@ -644,6 +646,9 @@ _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episode
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=15_000.0)(archive_episodes.abandoned_child_retained)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=20_000.0, truncates=True)(
     archive_episodes.repeated_child_retained
+)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=20_000.0, truncates=True)(
+    retention_episodes.silent_child_retained
 )
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.lost_before_fork)
 _episode(archive=SMALL_LOGS, quiet=True)(line_episodes.system_lost_before_fork)
@@ -863,3 +868,10 @@ _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_00
     ancestor_episodes.archive_ahead_of_unapplied_cession
 )
 _episode(nodes=5, archive=SMALL_BACKLOG, quiet=True, extra_ms=20_000.0)(ancestor_episodes.parent_with_only_narrow_base)
+_episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
+    ancestor_episodes.archive_just_ahead_of_unapplied_cession
+)
+_episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
+    ancestor_episodes.rerun_before_unapplied_cession
+)
+_episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_with_quorum)

@@ -150,6 +150,15 @@ async def file_in_previous_archive(stage: Stage) -> None:
 
     Its document then drops the file, so nothing verifies the file in the new archive.
     """
+    await _ship_to_previous_archive(stage, successor=None)
+
+
+async def file_flagged_before_election(stage: Stage) -> None:
+    """Like `file_in_previous_archive`, but the leader that has the file queued hands over its shard, as before a restart."""
+    await _ship_to_previous_archive(stage, successor=N3)
+
+
+async def _ship_to_previous_archive(stage: Stage, successor: NodeId | None) -> None:
     world = stage.world
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await stage.complete_archive()
@@ -175,7 +184,13 @@ async def file_in_previous_archive(stage: Stage) -> None:
     await stage.ship()
     stage.resume_uploads(N2)
     await until(lambda: (file := core.files.store.find(HASH)) is not None and file.archived)
-    setattr(core.archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010 (as if it were one of thousands)
+    for name in (N1, N3):
+        archiver = world.nodes[name].core.archiver
+        assert archiver is not None, "the episode has an archive"
+        setattr(archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010 (as if it were one of thousands)
+    if successor is not None:
+        await stage.ship()
+        await stage.elect(kept, successor)
     stage.resume_uploads(N1)
     take_down = msgspec.json.encode({"name": "picture"})
     await stage.traffic.insist(Operation(0, Kind.SEND, uploading.SPACE, moved, CLIENT, "take_down", take_down))
