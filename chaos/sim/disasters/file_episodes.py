@@ -183,13 +183,13 @@ async def _ship_to_previous_archive(stage: Stage, successor: NodeId | None) -> N
     await until(lambda: core.replicas[shard_of(moved)].stored.names_file(HASH))  # a later reference would clear the flag
     await stage.ship()
     stage.resume_uploads(N2)
-    await until(lambda: (file := core.files.store.find(HASH)) is not None and file.archived)
+    await until(lambda: (file := world.nodes[N2].core.files.store.find(HASH)) is not None and file.archived)
+    await stage.ship()  # its peers have received the notice
     for name in (N1, N3):
         archiver = world.nodes[name].core.archiver
         assert archiver is not None, "the episode has an archive"
         setattr(archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010 (as if it were one of thousands)
     if successor is not None:
-        await stage.ship()
         await stage.elect(kept, successor)
     stage.resume_uploads(N1)
     take_down = msgspec.json.encode({"name": "picture"})

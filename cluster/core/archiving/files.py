@@ -322,9 +322,8 @@ class FileShipper:
             return None
         if file is None and replica.stored.names_file(hash):  # it was corrupt, and is being fetched again
             self._absent.setdefault(hash, set()).add(shard)
-        if file is None:
+        if file is None or (file.archived and not withdrawn and not _is_unchecked(replica)):
             return None
-        # A peer that has flagged the file meanwhile may use another archive.
         return _Shipment(hash, shard, file, in_doubt=file.archived or withdrawn, withdrawn=withdrawn)
 
     def _read(self, shipment: _Shipment, expired: Callable[[], bool]) -> bool:
