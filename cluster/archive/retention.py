@@ -94,10 +94,6 @@ class Needed(NamedTuple):
         """Whether a log object with these parts is needed."""
         return any(part.first <= part.last and self._has_entry(part.shard, part.line, part.last) for part in parts)
 
-    def lacks_base_for(self, part: LogPart) -> bool:
-        """Whether a part shows that its shard's bases are of an abandoned timeline, as after a recovery repeats a split."""
-        return part.shard in self.oldest and part.line > self.oldest[part.shard].line
-
     def has_pack(self, name: str) -> bool:
         """Whether a pack is needed."""
         return name in self.packs or name >= PACKS + self.packs_day
@@ -150,9 +146,9 @@ def needed_for(
             del oldest[fork.shard]
     owned = sorted([(bases[base].start, bases[base].end) for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     starts, ends = [start for start, _ in owned], [end for _, end in owned]
+    # Each range must start within its predecessor. An ancestor's wide base does not cover a descendant beyond the next shard.
     complete = all(start <= end for start, end in zip([*starts, HASH_SPACE], [0, *ends], strict=True))
-    # The extra days ensure that the first log objects of the recovery's timelines are among the old ones (`lacks_base_for`).
-    if not complete or SYSTEM_SHARD not in oldest or (recovered_ms and recovered_ms > since_ms - 2 * DAY_MS):
+    if not complete or SYSTEM_SHARD not in oldest or recovered_ms > since_ms:
         return None
     needed = Needed(oldest, day_of(since_ms - DAY_MS), frozenset(), "", day_of(since_ms - 2 * DAY_MS))
     packs = frozenset([pack for base, end in bases.items() if needed.has_base(base) for pack in end.packs])

@@ -128,8 +128,6 @@ def judged(store: ObjectStore, cluster: str, days: int, now_ms: int, known: Know
         parts = _parts(store, cluster, name)
         for part in parts or ():
             _check_known(known, name, part.shard, part.line, day)
-            if needed.lacks_base_for(part):
-                return
         if parts is None or needed.has_log(parts):
             needed = needed.with_log_of(day)
             kept.append(parts)
