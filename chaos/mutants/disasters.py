@@ -213,6 +213,11 @@ def ceded_range_ranked_by_later_line(patch: Patch) -> None:
     patch.set(surveys, "line_at", lambda at, line, splits: line)
 
 
+@mutant("a parent cedes a range to the child that it has replaced", _in("abandoned-child-with-quorum"), checker="losses")
+def abandoned_child_takes_range_back(patch: Patch) -> None:
+    patch.set(recovery_ranges._Walk, "_check_not_taken_over", lambda *_: None)
+
+
 @mutant("only running replicas make an unsurveyed node stop", _in("unknown-node-with-lost-logs"), checker="losses")
 def stopped_copies_overlooked(patch: Patch) -> None:
     patch.set(lifecycle.ReplicaLifecycle, "has_copies", property(lambda own: bool(own._replicas)))
@@ -639,6 +644,7 @@ def reverted_map_not_corrected(patch: Patch) -> None:
 @mutant("a halted survivor counts only up to its halt", _in("halted-before-split"), checker="losses")
 def entries_after_halt_ignored(patch: Patch) -> None:
     patch.set(ShardRecovery, "reach", ShardRecovery.recency)
+    patch.set(ShardRecovery, "reach_at", lambda order, at: order.recency)
     _trust_the_plan(patch)
 
 

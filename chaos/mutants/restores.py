@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode as _in
 from cluster.archive import packs
-from cluster.archive.retention import Fork, Needed
+from cluster.archive.retention import Fork
 from cluster.core import node_metadata
 from cluster.core.archiving import archiver as archiving
-from cluster.core.archiving import bases, logs, ownership
+from cluster.core.archiving import bases, known, logs, ownership
 from cluster.core.archiving.archiver import Archiver
 from cluster.core.archiving.audit import Auditor
 from cluster.core.archiving.base_queue import BaseQueue
@@ -410,7 +410,7 @@ def rollback_forgotten(patch: Patch) -> None:
 
 @mutant("a leader shelves documents into a store that only it uses", _in("leader-with-own-archive"), checker="losses")
 def shelved_into_own_archive(patch: Patch) -> None:
-    patch.set(Archiver, "_shares_archive", lambda archiver, node: node in archiver._archiving)
+    patch.set(Archiver, "shares_archive", lambda archiver, node: node in archiver._archiving)
 
 
 @mutant("an offload is logged ahead of the other commands of its batch", _in("link-behind-offload"), checker="states")
@@ -685,18 +685,14 @@ def reshipped_erasure_misdated(patch: Patch) -> None:
 
 @mutant("retention takes an abandoned child's base for its successor's", _in("repeated-child-retained"), checker="archives")
 def base_of_earlier_child_trusted(patch: Patch) -> None:
-    patch.set(Needed, "lacks_base_for", lambda needed, part: False)
+    patch.set(known, "recovered_replica", lambda highest: 0)
 
 
 @mutant("a leader trusts a peer that uploaded a file to another archive", _in("file-in-previous-archive"), checker="archives")
 def file_of_other_archive_trusted(patch: Patch) -> None:
-    def next_shipment(shipper: FileShipper) -> Any:
-        shipment = before(shipper)
-        return None if shipment is not None and shipment.in_doubt and not shipment.withdrawn else shipment
-
-    before = patch.set(FileShipper, "_next", next_shipment)
+    patch.set(Archiver, "shares_archive", lambda archiver, node: True)
 
 
 @mutant("a parent's base after its split hides its earlier range", _in("parent-with-only-narrow-base"), checker="losses")
 def range_before_first_base_unknown(patch: Patch) -> None:
-    patch.set(survivors, "_widened", lambda archive, catalog, known: dict(known))
+    patch.set(survivors, "_widened", lambda archive, catalog, ranges: dict(ranges))

@@ -19,7 +19,6 @@ from cluster.placement.surveys import (
     LoggedSplit,
     Recency,
     ShardStart,
-    line_at,
     recency_at,
 )
 from cluster.raft.configuration import MEMBERS_MAX
@@ -201,9 +200,8 @@ class ShardRecovery:
         if self.history_deleted > agreed.history_deleted or not set(self.forfeited) <= set(agreed.forfeited):
             return True
         told = agreed.extent
-        line = line_at(agreed.start, self.extent.line, self.splits) if self.log_start < agreed.log_start else self.extent.line
-        if (line, self.log_start) != (told.line, agreed.log_start):
-            return (line, self.log_start) < (told.line, agreed.log_start)
+        if (self.extent.line, self.log_start) != (told.line, agreed.log_start):
+            return self.reach_at(agreed.start) < (told.line, agreed.log_start, told.index)
         # The earlier plan may have had all entries up to its extent, which a checkpoint ahead of the log does not replace.
         return self.log_extent.index < told.index or self.extent.term < told.term < UNKNOWN_TERM
 

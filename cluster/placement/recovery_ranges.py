@@ -183,6 +183,7 @@ class _Walk:
 
     def _skip(self, shard: ShardId, at: int) -> int:
         """Skip a shard that has a quorum. Returns the start of the next range that may need a source."""
+        self._check_not_taken_over(shard, at)
         self._cede(shard, at, creates=False)
         replicas = self._sources.replicas(shard).values()
         fork = max(replicas, key=lambda replica: replica.newness).recovered
@@ -192,6 +193,18 @@ class _Walk:
         if end not in self._firm and not self._sources.is_accounted_for(shard):
             return _next(self._firm, end)  # the unresponsive voter may have the child
         return end
+
+    def _check_not_taken_over(self, shard: ShardId, at: int) -> None:
+        """Raise NothingSurvives if a survivor would cede a range that it has served since a recovery abandoned this shard."""
+        replicas = self._sources.replicas(shard)
+        line = max(each.line for each in replicas.values())
+        for order in [self._planned[each] for each, _ in self._reaching]:
+            if order.from_line > line and not any(each.at <= at for each in order.splits):
+                raise NothingSurvives(
+                    f"shard {order.shard} has had the range of shard {shard} since a recovery that missed "
+                    f"{', '.join(replicas)}. To keep its commands, {self._sources.stopping(replicas)}",
+                    shards=order.shard,
+                )
 
     def _recover(self, shard: ShardId, at: int) -> int:
         """Plan the recovery of a shard without a quorum. Returns the end of its range."""

@@ -1,8 +1,8 @@
 """Loads archived data into a replica of a shard without a quorum, before a recovery makes that replica the only voter.
 
 A base is installed like a snapshot: into the next generation of checkpoints, so the replica keeps its old state until the base
-is complete. Its configuration then names a lost node as the only voter, so the replica cannot act on its own. If the base alone
-is older than a survivor, the entries after it are first staged in memory, and one batch installs both.
+is complete. Its configuration then names a lost node as the only voter, so the replica cannot act on its own. The entries after
+the base are first staged in memory, and one batch installs both.
 
 Entries are appended as if a lost leader had sent them, but are not marked as committed, and are applied only after the
 recovery. A split among them therefore sees that this replica is a survivor and keeps the departing documents, and missing code

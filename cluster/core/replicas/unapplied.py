@@ -28,7 +28,9 @@ def unapplied_splits(replica: ShardReplica) -> Iterator[LoggedSplit]:
 def logged_split(entry: SplitEntry, index: LogIndex, lineage: Lineage) -> LoggedSplit:
     """Describe a split entry. One without voters drops a range right after a fork, so the range never enters that timeline."""
     lineage = lineage.until(index)
-    return LoggedSplit(entry.split.at, index, (lineage if entry.configuration.voters else lineage.parent).line)
+    if entry.configuration.voters:
+        return LoggedSplit(entry.split.at, index, lineage.line)
+    return LoggedSplit(entry.split.at, LogIndex(lineage.fork - 1), lineage.parent.line)
 
 
 def _readable(raft: Raft, first: LogIndex) -> Iterator[Run]:
