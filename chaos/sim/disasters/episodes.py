@@ -864,6 +864,8 @@ _episode(quiet=True, extra_ms=20_000.0)(removal_episodes.later_line_readable_aga
 _episode(quiet=True, extra_ms=60_000.0)(unsurveyed_episodes.unknown_node_with_earlier_fence)
 _episode(quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.unknown_node_with_lost_logs)
 _episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.loaded_base_meets_corrupt_voter)
+_episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.revived_reserve_awaits_base)
+_episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.extended_reserve_meets_corrupt_voter)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
     ancestor_episodes.archive_ahead_of_unapplied_cession
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
@@ -11,6 +12,7 @@ from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
+    from cluster.shard.replica import ShardReplica
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
@@ -107,5 +109,64 @@ async def loaded_base_meets_corrupt_voter(stage: Stage) -> None:
         await stage.housekeep()
     world.stores.bucket.objects.clear()
     world.archives.exchanged(emptied=True)
+    if FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
+        raise Violation("losses", f"{N1} has erased the only intact copy of shard {FIRST} at the notice of a corrupt voter")
+
+
+async def revived_reserve_awaits_base(stage: Stage) -> None:
+    """Like `loaded_base_meets_corrupt_voter`, but the node crashes before the base is complete."""
+    await _keep_reserve_beside_corrupt_voter(stage, ships=True)
+    await _crash_during_recovery(stage, lambda replica: True)
+
+
+async def extended_reserve_meets_corrupt_voter(stage: Stage) -> None:
+    """Archived entries extend a reserve beside a corrupt voter. The node crashes before the recovery is recorded."""
+    await _keep_reserve_beside_corrupt_voter(stage, ships=False)
+    last = stage.world.nodes[N1].core.recovery.salvages()[FIRST].last_index
+    await _crash_during_recovery(stage, lambda replica: replica.raft.last_index > last)
+
+
+async def _keep_reserve_beside_corrupt_voter(stage: Stage, *, ships: bool) -> None:
+    """Recover on N2, and destroy it. N1 has a reserve, and the second voter N4 has a corrupt document and no history.
+
+    ships: whether the new timeline reaches the archive.
+    """
+    await stage.elect(FIRST, N3)
+    await stage.demote_followers(FIRST)
+    await stage.write()
+    await stage.complete_archive()
+    await stage.housekeep()
+    stage.partition(N1)
+    await stage.write()
+    await stage.ship()
+    await stage.housekeep()  # N2 has the longest log
+    stage.ignore_invitations(N1, FIRST)
+    stage.ignore_history(N4)
+    if not ships:
+        stage.stall_uploads(N2, N4)
+    stage.destroy(N3)
+    await stage.try_recovery(N3)
+    await until(lambda: FIRST in stage.world.nodes[N1].core.recovery.reserved)
+    stage.postpone_release(N1)
+    await stage.add_voter(FIRST, N4)
+    await stage.write()
+    await stage.ship()
+    await stage.housekeep()
+    stage.corrupt(FIRST, N4)
+    stage.destroy(N2)
+    stage.resume_uploads(N2, N4)
+
+
+async def _crash_during_recovery(stage: Stage, is_due: Callable[[ShardReplica], bool]) -> None:
+    """Restart N1 once its revived reserve meets a condition, and check that the node keeps that copy."""
+    node = stage.world.nodes[N1]
+    command = stage.world.loop.begin(stage.try_recovery(N2, N3))
+    replicas = node.core.replicas
+    await until(lambda: command.done() or (FIRST in replicas and is_due(replicas[FIRST])), 0.0005)
+    command.cancel()
+    stage.restart(N1)
+    await until(lambda: node.up)
+    for _ in range(3):
+        await stage.housekeep()
     if FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
         raise Violation("losses", f"{N1} has erased the only intact copy of shard {FIRST} at the notice of a corrupt voter")
