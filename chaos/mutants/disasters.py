@@ -233,7 +233,12 @@ def earlier_fence_trusted(patch: Patch) -> None:
 
 @mutant("a loaded replica obeys a notice of its removal", _in("loaded-base-meets-corrupt-voter"), checker="losses")
 def loaded_replica_removed(patch: Patch) -> None:
-    patch.set(quorum_recovery.QuorumRecovery, "is_loaded", lambda *_: False)
+    patch.set(quorum_recovery.QuorumRecovery, "is_source", lambda *_: False)
+
+
+@mutant("a revived reserve obeys a notice of its removal", _in("revived-reserve-awaits-base"), checker="losses")
+def revived_replica_removed(patch: Patch) -> None:
+    patch.set(quorum_recovery.QuorumRecovery, "is_source", quorum_recovery.QuorumRecovery.is_loaded)
 
 
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
@@ -708,7 +713,7 @@ def split_guessed(patch: Patch) -> None:
     patch.set(ShardRecovery, "may_create", lambda parent, child: any(each.creates for each in parent.cessions))
 
 
-@mutant("the learner of an only voter counts as loaded from the archive", _in("learner-of-only-voter"), checker="losses")
+@mutant("the learner of an only voter counts as loaded from the archive", _in("learner-of-only-voter"), checker="repairs")
 def learner_taken_for_loaded(patch: Patch) -> None:
     def surveyed(survivors: Survivors) -> Any:
         return tuple([dataclasses.replace(each, loaded=len(each.voters) == 1) for each in before(survivors)])

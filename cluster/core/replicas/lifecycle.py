@@ -349,9 +349,9 @@ class ReplicaLifecycle:
         replica = self._replicas.get(item.shard)
         if replica is None or replica.replica != item.replica or self._awaits_record(item.shard, item.term):
             return
-        if self._recovery.is_loaded(replica):
-            return  # the notice concerns the replica that the base has replaced
         raft = replica.raft
+        if self._recovery.is_source(replica) and not skips_terms(raft.term, item.term):
+            return  # the sender is in a timeline that the unfinished recovery ends
         known = (item.replica, self._node) in raft.committed_configuration.places
         if known and item.index <= raft.committed_configured_index:
             raise InvalidRequest(

@@ -59,6 +59,7 @@ from cluster.shard.salvage import Salvage, Unsalvageable
 from cluster.shardmap.map import Split
 from cluster.shardmap.recoveries import recorded_system_fork, recorded_system_replica
 
+_REVIVED_IDS_SKIPPED = IDS_SKIPPED // 2
 _Damage = tuple[ShardId, Extent]
 """A copy that is corrupt, or whose log a salvage would cut off."""
 
@@ -295,7 +296,7 @@ class QuorumRecovery:
         if not isinstance(salvage, Salvage) or not salvage.last_index:
             return False
         record = self._held.records[shard]
-        replica = ReplicaId(max(record.highest, highest_of(salvage.configuration)) + IDS_SKIPPED // 2)
+        replica = ReplicaId(max(record.highest, highest_of(salvage.configuration)) + _REVIVED_IDS_SKIPPED)
         self._lost_of(shard, salvage.configuration, replica, vacated, now_ms)
         self._check_planned(shard)
         salvage.write(self._turn.batch)
@@ -370,6 +371,13 @@ class QuorumRecovery:
         """
         configuration = replica.raft.configuration
         return configuration.loaded and replica.replica in configuration.learners
+
+    def is_source(self, replica: ShardReplica) -> bool:
+        """Whether an unfinished recovery has loaded or revived this replica. Only a later recovery can remove it."""
+        configuration = replica.raft.configuration
+        has_revived_id = replica.replica >= highest_of(configuration) + _REVIVED_IDS_SKIPPED
+        is_revived = has_revived_id and bool(configuration.voters and self._held.records[replica.id].lost)
+        return is_revived or self.is_loaded(replica)
 
     def withholds_vote(self, replica: ShardReplica, message: Message) -> bool:
         """Whether a message requests the vote of an empty replica, which the accepted plan for its shard has not counted.
