@@ -213,7 +213,7 @@ async def _lose_child_before_cession(stage: Stage, commands: int) -> tuple[Shard
     stage.destroy(N2, N3)
     await stage.interrupt_recovery(PARENT, N2, N3)  # without --archive, and the child has its quorum
     stage.destroy(N5)
-    await until(lambda: PARENT in world.nodes[N1].core.replicas and world.nodes[N1].core.replicas[PARENT].health.halted)
+    await until(lambda: PARENT in (replicas := world.nodes[N1].core.replicas) and bool(replicas[PARENT].health.halted))
     stage.lose_log(PARENT, N1)
     await until(lambda: PARENT not in world.nodes[N1].core.replicas)
     return child, number, written

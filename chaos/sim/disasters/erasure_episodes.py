@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3, run_retention_days_later
-from chaos.sim.disasters.overlap_episodes import elect_and_archive
+from chaos.sim.disasters.split_episodes import elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import SPACE
 from cluster.archive.names import BASES, ERASED
