@@ -124,7 +124,8 @@ class Lab:
         self._channel = stage.program.declaration.channels["go"]
         self._names = self._channel.function.__globals__
         self._names |= {"spies": lambda count: [Spy(number) for number in range(count)]}
-        self._names |= {"copy_for_free": list, "hash_for_free": hash}
+        # Python 3.14 caches the hash of a tuple, so the items are hashed one by one.
+        self._names |= {"copy_for_free": list, "hash_for_free": lambda items: sum(map(hash, items))}
         self._execute(DECLARATIONS)
         self.function = functools.cache(self._function)
         for size in (SMALL, MEDIUM, LARGE):
