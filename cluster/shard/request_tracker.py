@@ -142,7 +142,9 @@ class RequestTracker:
         """The operations that were being processed, and so were in no queue, when an unexpected exception was raised."""
         self._proposals = NOTHING_PROPOSED
         self._moved_at = 0
-        """The index of this leader's last entry that offloads or reloads documents. It outlasts `answer_all`."""
+        """The index of this leader's last entry that offloads or reloads documents. It outlasts `answer_all` and a
+        replay, after which the replica can lead again in the same term.
+        """
         self._reads = WaitingReads(reader.waiting_watches)
         self._creations: Creations | None = None
         self.clock = clock
@@ -294,12 +296,12 @@ class RequestTracker:
     def lead(self, term: Term) -> None:
         """Start serving as the leader, after this replica has applied an entry of its term."""
         self.led_term = self._reader.term = term
+        self._moved_at = min(self._moved_at, self._replica.raft.last_index)  # another leader may have truncated the log
         self.leader_tasks = self._new_leader_tasks()
 
     def stop_leading(self) -> None:
         """Reject commands until the next call to `lead`, because leadership has ended or a new term has started."""
         self.led_term = None
-        self._moved_at = 0
         self._reader.term = 0
         self.leader_tasks = None
 
