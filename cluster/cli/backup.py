@@ -296,5 +296,6 @@ def _say_wrong(row: dict[str, Any]) -> None:
 def _print_problems(row: dict[str, Any]) -> None:
     for text in dict.fromkeys([*row["missing"], *row["problems"].values()]):
         err.print(f"{row['cluster']}: {text}", style="red", soft_wrap=True)
+    suffix = "" if row["before_gaps"] else "; restores to later times do not need them"
     for text in row["gaps"]:
-        err.print(f"{row['cluster']}: {text}; restores to later times do not need them", soft_wrap=True)
+        err.print(f"{row['cluster']}: {text}{suffix}", soft_wrap=True)

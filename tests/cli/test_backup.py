@@ -142,6 +142,7 @@ def test_a_restore_ends_before_a_gap_only_if_it_is_told_to(tmp_path: Path) -> No
     assert (refused.exit_code, "--before-gaps" in refused.output) == (6, True)
     done = moot("restore", folder, tmp_path / "n1", "--before-gaps")
     assert (done.exit_code, f"shard {shard} ends before a gap, and loses its commands after" in done.output) == (0, True)
+    assert "do not need them" not in done.output
 
 
 @pytest.mark.parametrize("shard", [0, 1])
