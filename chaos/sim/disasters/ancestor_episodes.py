@@ -245,7 +245,35 @@ async def parent_with_only_narrow_base(stage: Stage) -> None:
 
 async def abandoned_child_with_quorum(stage: Stage) -> None:
     """A second recovery reaches an unknown node that is the only voter of a child, whose range the first recovery took over."""
-    world, node = stage.world, stage.world.nodes[N4]
+    await _abandon_child_on_unknown_node(stage, shared=PARENT)
+    await _recover_with_unknown_node(stage)
+
+
+async def abandoned_child_behind_new_split(stage: Stage) -> None:
+    """Like `abandoned_child_with_quorum`, but the parent has logged the same split again, and the recovery is interrupted."""
+    world = stage.world
+    await _abandon_child_on_unknown_node(stage, shared=PARENT)
+    replica = world.nodes[N1].core.replicas[PARENT]
+    await stage.elect(PARENT, N1)
+    await stage.housekeep()
+    stage.ignore_entries(N5, PARENT, after=replica.raft.last_index)
+    command = world.loop.begin(stage.begin_split(PARENT, MIDDLE))
+    await until(lambda: any(unapplied_splits(replica)))
+    command.cancel()
+    await _recover_with_unknown_node(stage, interrupt_at=f"shard {PARENT} continues from {N1}")
+
+
+async def abandoned_child_beside_live_parent(stage: Stage) -> None:
+    """Like `abandoned_child_with_quorum`, but the parent keeps its quorum. Only shard 0 is recovered again."""
+    await _abandon_child_on_unknown_node(stage, shared=SYSTEM_SHARD)
+    await stage.elect(PARENT, N1)
+    await stage.demote_followers(PARENT)
+    await _recover_with_unknown_node(stage)
+
+
+async def _abandon_child_on_unknown_node(stage: Stage, shared: ShardId) -> None:
+    """Leave a child's only voter on a stopped node, and write to its range in the parent. Give `shared` a second voter."""
+    world = stage.world
     await stage.elect(PARENT, N2)
     await stage.write()
     stage.partition(N1)
@@ -255,19 +283,43 @@ async def abandoned_child_with_quorum(stage: Stage) -> None:
     await stage.elect(child, N4)
     await stage.demote_followers(child)
     await stage.housekeep()
-    node.kill(1.0)
+    world.nodes[N4].kill(1.0)
     stage.destroy(N2, N3)
     stage.partition(N4)
     await stage.try_recovery(N2, N3)
     await stage.write([LAST_KEY], times=10)
-    written = world.journals.commands[LAST_KEY][-1].logged
     await world.machines.add()
     await stage.add_voter(PARENT, N5)
-    await until(lambda: len(world.nodes[N1].core.replicas[PARENT].raft.configuration.voters) > 1)
+    await until(lambda: len(world.nodes[N1].core.replicas[shared].raft.committed_configuration.voters) > 1)
+
+
+async def _recover_with_unknown_node(stage: Stage, interrupt_at: str = "") -> None:
+    """Lose the second voter, and recover while the unknown node runs. Its child must not get the range back."""
+    world, node = stage.world, stage.world.nodes[N4]
+    written = world.journals.commands[LAST_KEY][-1].logged
+
+    def interrupt(step: str) -> None:
+        if step == interrupt_at:
+            raise Interrupted
+
     world.machines.destroy([world.nodes[N5]])
     node.restart()
     await until(lambda: node.up)
-    with suppress(NothingSurvives):
-        await stage.dry_run(N5, only=ALL)
-        raise Violation("losses", f"{N1} has commands up to {written} in the range of shard {child}, but the plan drops them")
-    stage.destroy(N4)  # as the error advises
+    try:
+        await stage.dry_run(N5, only=ALL)  # waits until the survivors have noticed the loss
+        work = Recovery(world.machines.places, frozenset({N5}))
+        plan = await work.plan()
+    except NothingSurvives:
+        stage.destroy(N4)  # as the error advises
+        return
+    world.safety_copies.began(plan)
+    with suppress(Interrupted):
+        await work.carry_out(plan, "an episode", interrupt)
+    stage.end_partitions()
+    for _ in range(3):
+        await stage.housekeep()
+    error = await stage.try_recovery(N5)
+    await stage.housekeep()
+    await stage.write([LAST_KEY])
+    if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
+        raise Violation("losses", f"{LAST_KEY} had commands up to {written}, but continues at {logged} (recovery: {error})")

@@ -866,6 +866,8 @@ _episode(quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.unknown_node_with_lo
 _episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.loaded_base_meets_corrupt_voter)
 _episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.revived_reserve_awaits_base)
 _episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.extended_reserve_meets_corrupt_voter)
+_episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.revived_learner_meets_corrupt_voter)
+_episode(nodes=4, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.replaced_voter_meets_corrupt_voter)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
     ancestor_episodes.archive_ahead_of_unapplied_cession
 )
@@ -877,3 +879,5 @@ _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_00
     ancestor_episodes.rerun_before_unapplied_cession
 )
 _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_with_quorum)
+_episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_behind_new_split)
+_episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_beside_live_parent)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
     from cluster.shard.replica import ShardReplica
 
-N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
+N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
 FIRST = ShardId(1)
 ROUNDS = 15
 
@@ -170,3 +170,65 @@ async def _crash_during_recovery(stage: Stage, is_due: Callable[[ShardReplica], 
         await stage.housekeep()
     if FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
         raise Violation("losses", f"{N1} has erased the only intact copy of shard {FIRST} at the notice of a corrupt voter")
+
+
+async def revived_learner_meets_corrupt_voter(stage: Stage) -> None:
+    """Like `revived_reserve_awaits_base`, but the reserve is a learner that has all commands and no configuration."""
+    world, node = stage.world, stage.world.nodes[N4]
+    await stage.elect(FIRST, N2)
+    await stage.write()
+    await stage.complete_archive()
+    leader = world.nodes[N2].core
+    last = leader.replicas[FIRST].raft.last_index
+    stage.ignore_entries(N4, FIRST, after=last)
+    leader.changes.has_files = lambda *_: False  # keeps N4 a learner
+    move = world.loop.begin(stage.move(FIRST, N3, N4))
+    await until(lambda: (joined := node.core.replicas.get(FIRST)) is not None and joined.raft.last_index >= last)
+    move.cancel()
+    await stage.housekeep()  # N1 has received the configuration
+    stage.destroy(N2, N3)
+    stage.ignore_invitations(N4, FIRST)
+    stage.ignore_history(N5)
+    await stage.try_recovery(N2, N3)
+    await until(lambda: FIRST in node.core.recovery.reserved)
+    stage.postpone_release(N4)
+    await stage.add_voter(FIRST, N5)
+    await stage.write()
+    await stage.ship()
+    await stage.housekeep()
+    stage.corrupt(FIRST, N5)
+    stage.destroy(N1)
+    command = world.loop.begin(stage.try_recovery(N1, N2, N3))
+    replicas = node.core.replicas
+    await until(lambda: command.done() or FIRST in replicas, 0.0005)
+    command.cancel()
+    stage.restart(N4)
+    await _check_outlasts_notice(stage, N4)
+
+
+async def replaced_voter_meets_corrupt_voter(stage: Stage) -> None:
+    """N1 is replaced while it is down. It restarts when the only other survivor has a corrupt document."""
+    world = stage.world
+    for shard in (SYSTEM_SHARD, FIRST):
+        await stage.elect(shard, N2)
+    await stage.write()
+    await stage.housekeep()  # N1 has synced all commands
+    stage.partition(N1)
+    await stage.move(FIRST, N1, N4)
+    await stage.housekeep()
+    world.nodes[N1].kill(1.0)
+    stage.destroy(N2, N3)
+    stage.corrupt(FIRST, N4)
+    await stage.housekeep()
+    world.nodes[N1].restart()
+    await _check_outlasts_notice(stage, N1)
+
+
+async def _check_outlasts_notice(stage: Stage, name: NodeId) -> None:
+    """Check that a restarting node keeps its copy of the first shard, which is the only intact one."""
+    node = stage.world.nodes[name]
+    await until(lambda: node.up)
+    for _ in range(3):
+        await stage.housekeep()
+    if FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
+        raise Violation("losses", f"{name} has erased the only intact copy of shard {FIRST} at the notice of a corrupt voter")
