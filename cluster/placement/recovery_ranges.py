@@ -195,15 +195,15 @@ class _Walk:
         return end
 
     def _check_not_taken_over(self, shard: ShardId, at: int) -> None:
-        """Raise NothingSurvives if a survivor would cede a range that it has served since a recovery abandoned this shard."""
+        """Raise NothingSurvives if another shard has had this shard's range since a recovery that abandoned it."""
         replicas = self._sources.replicas(shard)
         line = max(each.line for each in replicas.values())
-        for order in [self._planned[each] for each, _ in self._reaching]:
-            if order.from_line > line and not any(each.at <= at for each in order.splits):
+        for other in [each.replica for each in self._sources.copies_at[at]]:
+            if other.shard != shard and line_at(at, other.line, other.splits) > line:
                 raise NothingSurvives(
-                    f"shard {order.shard} has had the range of shard {shard} since a recovery that missed "
+                    f"shard {other.shard} has had the range of shard {shard} since a recovery that missed "
                     f"{', '.join(replicas)}. To keep its commands, {self._sources.stopping(replicas)}",
-                    shards=order.shard,
+                    shards=other.shard,
                 )
 
     def _recover(self, shard: ShardId, at: int) -> int:
