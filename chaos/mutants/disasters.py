@@ -12,7 +12,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import from_seed
 from chaos.mutants.reach import in_episode as _in
 from chaos.sim.batch import DISASTERS
-from cluster.core import node_metadata
+from cluster.core import inbox, node_metadata
 from cluster.core.archiving.lost_code import LostCode
 from cluster.core.deploy import metadata
 from cluster.core.deploy.bundles import BundleFetch
@@ -231,14 +231,29 @@ def earlier_fence_trusted(patch: Patch) -> None:
     before = patch.set(metadata, "missed_recovery", missed_recovery)
 
 
+@mutant("a corrupt replica tells the last intact one to go", _in("replaced-voter-meets-corrupt-voter"), checker="losses")
+def corrupt_replica_removes_peers(patch: Patch) -> None:
+    def removal_of(teller: ShardReplica, replica: Any, node: NodeId) -> Any:
+        health, teller.health = teller.health, WELL
+        try:
+            return before(teller, replica, node)
+        finally:
+            teller.health = health
+
+    for module in (lifecycle, inbox):
+        before = patch.set(module, "removal_of", removal_of)
+
+
 @mutant("a loaded replica obeys a notice of its removal", _in("loaded-base-meets-corrupt-voter"), checker="losses")
 def loaded_replica_removed(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "is_source", lambda *_: False)
+    corrupt_replica_removes_peers(patch)
 
 
 @mutant("a revived reserve obeys a notice of its removal", _in("revived-reserve-awaits-base"), checker="losses")
 def revived_replica_removed(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "is_source", quorum_recovery.QuorumRecovery.is_loaded)
+    corrupt_replica_removes_peers(patch)
 
 
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")

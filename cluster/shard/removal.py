@@ -34,6 +34,8 @@ def removal_of(teller: ShardReplica, replica: ReplicaId, node: NodeId) -> Remove
     committed = raft.committed_configuration
     if committed.loaded or replica > highest_of(committed) or (replica, node) in committed.places:
         return None
+    if teller.health.damaged:  # if the majority is lost, the removed replica may have the last intact copy
+        return None
     return RemovedItem(teller.id, replica, raft.committed_configured_index, raft.term, teller.leader_node or NodeId(""))
 
 
