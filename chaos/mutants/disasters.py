@@ -41,6 +41,7 @@ from cluster.router import Router
 from cluster.shard import applying, parking
 from cluster.shard.apply import heals, incarnations
 from cluster.shard.apply.applier import Applier
+from cluster.shard.health import WELL
 from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.ready import ReadyBuilder, RemovedItem
 from cluster.shard.model import epochs, unlisted_code

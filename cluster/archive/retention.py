@@ -133,7 +133,7 @@ def needed_for(
     bases: all complete bases.
     now_ms: the current time in Unix milliseconds. The period ends at the newest base if that is earlier, so neither a wrong
     clock nor a long outage of the cluster expires anything.
-    mapped: the data shards in the shard map. The bases alone do not always show that a recovery has abandoned a shard.
+    mapped: the shards in the shard map. The bases alone do not always show that a recovery has abandoned a shard.
     recovered_ms: the time of the last recovery. No base reveals it until its timeline has one, and its fork may precede the
     bases that would be kept.
     forks: the last fork of each shard. A timeline without a base needs the older bases for longer.
@@ -146,7 +146,7 @@ def needed_for(
             del oldest[fork.shard]
     owned = sorted([(bases[base].start, bases[base].end) for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     starts, ends = [start for start, _ in owned], [end for _, end in owned]
-    # Each range must start within its predecessor. An ancestor's wide base does not cover a descendant beyond the next shard.
+    # Each range is compared only with its predecessor: a grandparent's base is of no use once the parent's log has expired.
     complete = all(start <= end for start, end in zip([*starts, HASH_SPACE], [0, *ends], strict=True))
     if not complete or SYSTEM_SHARD not in oldest or recovered_ms > since_ms:
         return None

@@ -326,7 +326,8 @@ class Recovery:
     async def _bar(self, lost: Sequence[NodeId], plan: RecoveryPlan) -> None:
         """Have every survivor check the plan against its disk, store its timeline number and fence the lost nodes.
 
-        Nodes that join during the recovery must fence them too, or they would count as unsurveyed.
+        Nodes that join during the recovery must fence them too, or they would count as unsurveyed. So would a node that has not
+        fenced every node in the record of the recovery.
         """
         continuations = [continuation_fields(each) for each in plan.shards]
         ask = partial(ask_one, method="BarNodes", timeout_s=STEP_TIMEOUT_S, lost=lost, has_plan=True)

@@ -199,7 +199,8 @@ class _Walk:
         replicas = self._sources.replicas(shard)
         line = max(each.line for each in replicas.values())
         for other in [each.replica for each in self._sources.copies_at[at]]:
-            if other.shard != shard and line_at(at, other.line, other.splits) > line:
+            shows_all_splits = not (other.is_corrupt or other.damaged_through)
+            if other.shard != shard and shows_all_splits and line_at(at, other.line, other.splits) > line:
                 raise NothingSurvives(
                     f"shard {other.shard} has had the range of shard {shard} since a recovery that missed "
                     f"{', '.join(replicas)}. To keep its commands, {self._sources.stopping(replicas)}",

@@ -21,7 +21,7 @@ class KnownHistory(NamedTuple):
     """The bounds on the shard ids and timelines that this cluster can have written to its archive.
 
     highest_shard: the highest shard id that the cluster has allocated.
-    mapped: the data shards in the shard map.
+    mapped: the shards in the shard map.
     recovered_ms: the time of the last quorum recovery, or 0 if there was none.
     ids_lost_until: the day of the last recovery, if that recovery may have lost track of shard ids above `highest_shard`.
     Otherwise empty. Only recoveries before release 0.4 could lose track of ids.
