@@ -14,7 +14,7 @@ from cluster.errors import ArchiveDamaged, NothingSurvives, StaleConfiguration
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin
 from cluster.placement.recovery_sources import Sources
-from cluster.placement.surveys import ArchivedHistory, Ceilings, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import ArchivedHistory, Ceilings, LoggedSplit, ShardStart, Survey, SurvivingReplica
 from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
 from cluster.shardmap.hashing import HASH_SPACE
@@ -40,6 +40,7 @@ def survey(*replicas, more=()):
 
 def test_a_range_is_not_given_up_while_a_recovered_shard_has_yet_to_split_it_off():
     recovered, between = replica(1, 23, ("n1",), HASH_SPACE, fork=21), replica(3, 50, ("n1",), HALF)
+    recovered = replace(recovered, splits=(LoggedSplit(HALF, 22, 1), LoggedSplit(HALF // 2, 20, 0)))
     with pytest.raises(StaleConfiguration, match="shard 1 still holds the documents of shard 2"):
         plan_recovery([survey(recovered, between, more=[ShardStart(3, HALF // 2, True)])], LOST)
 
