@@ -410,7 +410,7 @@ def rollback_forgotten(patch: Patch) -> None:
 
 @mutant("a leader shelves documents into a store that only it uses", _in("leader-with-own-archive"), checker="losses")
 def shelved_into_own_archive(patch: Patch) -> None:
-    patch.set(Archiver, "shares_archive", lambda archiver, node: node in archiver._archiving)
+    patch.set(Archiver, "_shares_archive", lambda archiver, node: node in archiver._archiving)
 
 
 @mutant("an offload is logged ahead of the other commands of its batch", _in("link-behind-offload"), checker="states")
@@ -690,7 +690,7 @@ def base_of_earlier_child_trusted(patch: Patch) -> None:
 
 @mutant("a leader trusts a peer that uploaded a file to another archive", _in("file-in-previous-archive"), checker="archives")
 def file_of_other_archive_trusted(patch: Patch) -> None:
-    patch.set(Archiver, "shares_archive", lambda archiver, node: True)
+    patch.set(Archiver, "uses_other_archive", lambda archiver, node: False)
 
 
 @mutant("a parent's base after its split hides its earlier range", _in("parent-with-only-narrow-base"), checker="losses")

@@ -363,7 +363,7 @@ class Inbox:
         self._context.replica_changed(replica, now_ms)
 
     def _on_file_archived(self, node: NodeId, item: FileArchived, now_ms: float) -> None:
-        if self._archiver is not None and self._archiver.shares_archive(node):  # the nodes may be moving to another archive
+        if self._archiver is None or not self._archiver.uses_other_archive(node):
             self._file_index.note_archived(item.hash, self._context.turn.batch)
 
     def _on_archived(self, node: NodeId, item: ArchivedItem, now_ms: float) -> None:

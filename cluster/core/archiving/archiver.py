@@ -119,7 +119,7 @@ class Archiver:
         self._archiving: dict[NodeId, bytes] = {}
         """The archive id that each peer has last reported on its current connection."""
         self._fetcher = Fetcher(context, self.downloads, self._pack_lost)
-        self._packer = Packer(context, config, boot, self.uploads, self.downloads, self.shares_archive, self.tell)
+        self._packer = Packer(context, config, boot, self.uploads, self.downloads, self._shares_archive, self.tell)
 
     # -- the turn ----------------------------------------------------------------------------------------------------
 
@@ -326,9 +326,13 @@ class Archiver:
         """Forget a peer's archive id, because the peer may restart without an archive."""
         self._archiving.pop(node, None)
 
-    def shares_archive(self, node: NodeId) -> bool:
+    def _shares_archive(self, node: NodeId) -> bool:
         """Whether a peer has reported the same archive id as this node's."""
         return bool(self.identity.id) and self._archiving.get(node) == self.identity.id
+
+    def uses_other_archive(self, node: NodeId) -> bool:
+        """Whether a peer has reported an archive id that is not this node's."""
+        return self._archiving.get(node, b"") not in (b"", self.identity.id)
 
     def on_item(self, node: NodeId, item: ArchivedItem, now_ms: float) -> None:
         """Handle a leader's report of its archiving progress.
