@@ -154,7 +154,7 @@ def missing(shown: Sequence[str], output: str) -> str:
 
 def shape(line: str) -> str:
     """A line without what differs from run to run: numbers, units, plurals, names of nodes, and how many of them there are."""
-    line = re.sub(r"health [1-9] of 8.*", "healthy", line)  # of a node on a busy machine
+    line = re.sub(r"health \d of 8.*", "healthy", line)  # on a busy machine, a node stalls even if its score stays 0
     line = re.sub(r"\b[0-9a-f]{8,}\b|\b[0-9][\w.,:]*|\?", "#", line)
     line = re.sub(r"\bn[0-9]\b(?:\(lost\))?", "node", line)
     line = re.sub(r"# (?:ms|s|min|h|d|bytes|[KMGT]iB)\b", "#", line)
@@ -169,6 +169,7 @@ def test_what_differs_from_run_to_run_is_no_difference() -> None:
     assert missing(page, output) == ""
     assert "stopped" in missing(page, output.replace("stopped", "alive"))
     assert missing(["a", "b"], "b\na\n")
+    assert missing(["n1  dead  healthy"], "n1  dead  health 0 of 8 (0 is best), stalled 5 times") == ""
 
 
 def test_only_commands_of_the_manual_are_said_not_to_run() -> None:
