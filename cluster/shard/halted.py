@@ -27,7 +27,7 @@ from cluster.shard.model.parked import CommandPlace
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
 
-EPOCHS_SKIPPED = 10_000
+UNSAFE_ISOLATION_EPOCHS = 10_000
 """The epoch increase of an unsafe isolation.
 
 It exceeds the epochs that a replica can have started after running the command.
@@ -111,7 +111,7 @@ def isolating_entry(
     live: the command's document, with all earlier entries applied.
     unsafe: whether some replica may have applied the command.
     """
-    epoch = live.next_epoch + EPOCHS_SKIPPED if unsafe else 0
+    epoch = live.next_epoch + UNSAFE_ISOLATION_EPOCHS if unsafe else 0
     isolation = Isolation(query.index, query.offset, query.space, query.key, reason, (live.epoch, live.index), epoch, abort)
     # The shard's time must not go backward, and this leader has not applied the latest entries.
     payloads = (_payload(replica, LogIndex(index)) for index in range(replica.raft.last_index, query.index - 1, -1))

@@ -27,12 +27,12 @@ from cluster.overview.history import exported_history
 from cluster.overview.status import overview_data
 from cluster.replay.verify import replay
 from cluster.session.client_events import Settings
-from cluster.shard.halted import EPOCHS_SKIPPED
+from cluster.shard.halted import UNSAFE_ISOLATION_EPOCHS
 from tests.cli.terminal import called
 
 MARKER = "the-poison"
 SHARDS = 4
-EPOCH = 2 + EPOCHS_SKIPPED
+EPOCH = 2 + UNSAFE_ISOLATION_EPOCHS
 """Of the document after its command was isolated while a node was down."""
 SEND_TIMEOUT_MS = 3_000
 
