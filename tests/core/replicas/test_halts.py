@@ -11,7 +11,7 @@ from cluster.archive.names import BASES
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.config import CoreConfig
 from cluster.core.replicas.halts import Remedy
-from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, Unavailable
+from cluster.errors import ClusterError, CommandApplied, InvalidRequest, IsolationUnsafe, StorageDamaged, Unavailable
 from cluster.ids import DocumentId, ShardId
 from cluster.node.admin import faults
 from cluster.overview.halts import REMEDIES, remedy_of
@@ -90,6 +90,19 @@ def all_halted(**options):
     for node in world.others():
         await_kind(node, "command")
     return world, index
+
+
+def test_a_halt_is_listed_even_if_its_entry_is_unreadable(monkeypatch):
+    world, index = all_halted()
+    node = world.others()[0]
+    (readable,) = rows_of(node)
+    assert (readable["raft_index"], readable["document"]) == (index, {"space": "tally", "key": "a"})
+
+    def unreadable(*_):
+        raise StorageDamaged("the entry has a wrong checksum")
+
+    monkeypatch.setattr(type(replica_of(node).raft), "entries", unreadable)
+    assert rows_of(node) == [readable | {"document": None}]
 
 
 # -- a replica has applied the command -------------------------------------------------------------------------------
