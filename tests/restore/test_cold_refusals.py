@@ -18,6 +18,7 @@ from cluster.core.config import CoreConfig
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
+from cluster.shard import applying
 from cluster.shard.proposals.links import Links
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
@@ -142,6 +143,48 @@ def test_a_link_update_during_an_offload_survives_a_restore(apply_lags: bool, mo
     assert not any(cut_fields(plan_restore(Archive(store, world.cluster_id.hex()))).values()), "the plan reports no loss"
     after = restored(store, cluster_id=b"another", loader=lambda node: AnyLoader())
     assert after.client().result(Kind.READ, cart, space=SPACE)["orders"] == before
+
+
+def test_a_leader_that_has_replayed_its_log_still_waits_for_an_unapplied_offload(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The replay ends just before the offload, and the replica leads again in the same term."""
+    monkeypatch.setattr("cluster.shard.model.cluster_metadata.ClusterMetadata.upgraded", True)
+    world, client = authored(SPACE, SOURCE, core=CoreConfig(archive=COLD))
+    store = SlowPacks(world)
+    cold, other = [key for key in "abcdefghijkl" if world.shard_of(key, SPACE) == world.shard_of("a", SPACE)][:2]
+    assert ask(store, client, Kind.CREATE, cold, space=SPACE).failure is None
+    leader = world.leader(cold, SPACE)
+    replica = leader.core.replicas[world.shard_of(cold, SPACE)]
+    store.held = []
+    store.run_until(lambda: store.held, 10)
+    term, offload, tasks = replica.raft.term, replica.raft.last_index + 1, replica.request_tracker.leader_tasks
+    apply_entry, waits = applying._apply_entry, vars(ShardReplica)["apply_waits"].fget
+    rewound = False
+
+    def apply_until_offload(each: ShardReplica, index: Any, entry_term: Any, payload: bytes, now_ms: float, turn: Any) -> bool:
+        nonlocal rewound
+        if each is not replica or index < offload:
+            return apply_entry(each, index, entry_term, payload, now_ms, turn)
+        if not rewound:
+            rewound = True
+            replica.cache.discard()
+            applying._rewind(replica, now_ms, turn)
+        return False
+
+    def apply_waits(each: ShardReplica) -> bool:
+        return waits(each) and not (each is replica and rewound and replica.applied == offload - 1)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(applying, "_apply_entry", apply_until_offload)
+        patch.setattr(ShardReplica, "apply_waits", property(apply_waits))
+        store.release(leader)
+        store.run_until(lambda: replica.request_tracker.leader_tasks not in (None, tasks), 1)
+        assert (replica.request_tracker.led_term, replica.applied, replica.raft.commit_index) == (term, offload - 1, offload)
+        sender = world.client(leader.name)
+        number = sender.submit(Kind.CREATE, other, space=SPACE)
+        store.run(20)
+        assert replica.raft.last_index == offload, "nothing is logged behind the offload"
+    store.run_until(lambda: sender.replies.get(number), 10)
+    assert sender.replies[number][0].failure is None
 
 
 def test_an_upgrade_that_a_rejected_message_queued_does_not_run_only_in_a_restore(monkeypatch: pytest.MonkeyPatch) -> None:
