@@ -120,7 +120,7 @@ def restore(
     ] = False,
     before_gaps: Annotated[
         bool,
-        typer.Option("--before-gaps", help="Stop each shard before the first gap in its log, and discard its later commands."),
+        typer.Option("--before-gaps", help="If a gap blocks the restore, discard commands after the newest complete state."),
     ] = False,
     skip_unreadable: Annotated[
         bool,
