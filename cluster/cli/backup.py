@@ -271,11 +271,15 @@ def _row(cluster: str, catalog: Catalog, plan: Plan | None) -> dict[str, Any]:
     problems: error messages by object name.
     """
     found, missing = catalog.pasts()
+    shards = len(found) + len(missing)
+    if plan is not None:  # the last resort of --before-gaps assigns new IDs, under which nothing is archived
+        known = {*plan.system.ranges, *catalog.divisions, *[shard for shard, _ in catalog.lines]}
+        missing = {shard: why for shard, why in missing.items() if shard in known}
     return {
         "cluster": cluster,
         "oldest_ms": -(-catalog.begins_ms // 1000) * 1000,
         "newest_ms": catalog.newest_ms if plan is None else plan.newest_ms,
-        "shards": len(found) + len(missing),
+        "shards": shards,
         "restorable": plan is not None,
         "missing": list(missing.values()),
         "gaps": [gap for gap in catalog.gaps if gap not in missing.values()],

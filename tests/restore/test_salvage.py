@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.archive.names import ERASED
+from cluster.cli.backup import _row
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.config import CoreConfig
 from cluster.errors import ArchiveDamaged
@@ -66,6 +67,13 @@ def test_an_abandoned_child_supplies_a_range_that_has_no_other_source() -> None:
     cluster.store.run(8_000)
     assert cluster.restored() == [[7, *[8] * 8], [7]], "the restored cluster can be restored in turn"
     assert not cluster.plan().left_out
+
+
+def test_a_shard_with_a_new_id_is_not_reported_as_missing() -> None:
+    plan = only_in_abandoned_child().plan(latest=True, before_gaps=True)
+    assert not plan.catalog.lines.of(plan.others[-1].shard), "the archive does not know the ID"
+    row = _row("", plan.catalog, plan)
+    assert (row["shards"], row["missing"]) == (len(plan.shard_map.shards), [])
 
 
 def test_an_abandoned_child_does_not_bring_back_what_another_shard_has_erased() -> None:
