@@ -581,6 +581,18 @@ async def abandoned_child_retained(stage: Stage) -> None:
 
 async def repeated_child_retained(stage: Stage) -> None:
     """Like `abandoned_child_retained`, but the survivor has the plan of the split, so the new child gets the same ID."""
+    child = await lose_archived_child(stage)
+    stage.stall_uploads(*stage.world.names, prefix=f"{BASES}{child:05d}")
+    stage.restart(N1)
+    await stage.recover()
+    await stage.let_operator_work(lambda: voters_on_n1(stage, FIRST) == 3)
+    assert await stage.split(FIRST, HASH_SPACE // 2) == child, "the plan has survived"
+    await _retain_after_base_of_parent(stage, child)
+    stage.resume_uploads(*stage.world.names)
+
+
+async def lose_archived_child(stage: Stage) -> ShardId:
+    """Destroy N2 and N3 once a child has a base, and return its ID. N1 has the plan of the split, but not the split."""
     core = stage.world.nodes[N1].core
     await archive_on_n2(stage)
     while any(stage.world.nodes[name].core.replicas[FIRST].raft.snapshot.index < 2 for name in (N1, N2, N3)):
@@ -594,13 +606,7 @@ async def repeated_child_retained(stage: Stage) -> None:
     child = core.router.map.state.splits[0].child
     await until(lambda: bool(bases_of(stage, child)))
     stage.destroy(N2, N3)
-    stage.stall_uploads(*stage.world.names, prefix=f"{BASES}{child:05d}")
-    stage.restart(N1)
-    await stage.recover()
-    await stage.let_operator_work(lambda: voters_on_n1(stage, FIRST) == 3)
-    assert await stage.split(FIRST, HASH_SPACE // 2) == child, "the plan has survived"
-    await _retain_after_base_of_parent(stage, child)
-    stage.resume_uploads(*stage.world.names)
+    return child
 
 
 async def archive_on_n2(stage: Stage) -> None:

@@ -642,6 +642,9 @@ _episode(nodes=4, archive=FREQUENT_BASES, quiet=True)(range_episodes.base_over_e
 _episode(nodes=4, archive=FREQUENT_BASES, quiet=True)(range_episodes.base_beside_empty_child)
 _episode(nodes=4, quiet=True)(range_episodes.reserve_of_abandoned_child)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.line_without_base_retained)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=20_000.0, truncates=True)(
+    retention_episodes.unrecorded_fork_retained
+)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(archive_episodes.repeated_fork_retained)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=15_000.0)(archive_episodes.abandoned_child_retained)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True, extra_ms=20_000.0, truncates=True)(
@@ -742,7 +745,9 @@ _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.child_archived_af
 _episode(nodes=6, archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.stale_range_beside_gap)
 _episode(archive=SMALL_BACKLOG, quiet=True)(overlap_episodes.erasure_before_orphan)
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_shipped_again)
+_episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_after_restart)
 _episode(archive=TINY_LOGS_AND_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_before_fork)
+_episode(archive=TINY_LOGS_AND_BASES, uses_archive=False, quiet=True)(erasure_episodes.restarted_erasure_before_fork)
 _episode(archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(erasure_episodes.erasure_in_gap_shipped_again)
 _episode(archive=PROMPT, quiet=True)(overlap_episodes.commands_before_orphan)
 _episode(archive=FREQUENT_BASES, quiet=True)(overlap_episodes.time_before_unlogged_base)

@@ -30,6 +30,17 @@ async def expired_erasure_shipped_again(stage: Stage) -> None:
 async def expired_erasure_before_fork(stage: Stage) -> None:
     """Like `expired_erasure_shipped_again`, but the cluster is lost before the new timeline's log reaches its fork."""
     await _expire_erasure(stage)
+    await _restore_before_fork(stage)
+
+
+async def restarted_erasure_before_fork(stage: Stage) -> None:
+    """Like `expired_erasure_before_fork`, but the survivor restarts first."""
+    await _expire_erasure(stage)
+    stage.restart(N1)
+    await _restore_before_fork(stage)
+
+
+async def _restore_before_fork(stage: Stage) -> None:
     stage.stall_uploads(N1, prefix=BASES)
     stage.destroy(N2, N3)
     command = stage.world.loop.begin(stage.try_recovery(N2, N3))
@@ -49,6 +60,13 @@ async def erasure_in_gap_shipped_again(stage: Stage) -> None:
     await stage.cut_log(FIRST)
     stage.resume_uploads(N2)
     await stage.complete_archive()
+    await _restore_before_recovery(stage)
+
+
+async def expired_erasure_after_restart(stage: Stage) -> None:
+    """Like `expired_erasure_shipped_again`, but the survivor restarts, and forgets its commit index."""
+    await _expire_erasure(stage)
+    stage.restart(N1)
     await _restore_before_recovery(stage)
 
 

@@ -25,7 +25,7 @@ from cluster.overview.calls import Place
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import RecoveryPlan
 from cluster.raft.configuration import voters_of
-from cluster.raft.messages import AppendEntries
+from cluster.raft.messages import AppendEntries, SnapshotOffer
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import VerdictItem
 from cluster.shard.messages.halts import AbortQuery
@@ -180,6 +180,17 @@ class Stage:
                 runs = [replace(each, payloads=each.payloads[: after + 1 - each.first_index]) for each in runs]
                 item = replace(item, message=replace(message, runs=runs))
             row.handle(node, item, now_ms)
+
+        inbox.rows = {**inbox.rows, RaftItem: row._replace(handle=handle)}
+
+    def ignore_snapshots(self, name: NodeId) -> None:
+        """Make a node drop all offers of snapshots until it restarts."""
+        inbox = self.world.nodes[name].core._inbox
+        row = inbox.rows[RaftItem]
+
+        def handle(node: NodeId, item: RaftItem, now_ms: float) -> None:
+            if not isinstance(item.message, SnapshotOffer):
+                row.handle(node, item, now_ms)
 
         inbox.rows = {**inbox.rows, RaftItem: row._replace(handle=handle)}
 
