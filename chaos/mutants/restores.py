@@ -10,10 +10,9 @@ from msgspec.structs import replace
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import in_episode as _in
 from cluster.archive import packs
-from cluster.archive.retention import Fork
 from cluster.core import node_metadata
 from cluster.core.archiving import archiver as archiving
-from cluster.core.archiving import bases, known, logs, ownership
+from cluster.core.archiving import bases, logs, ownership
 from cluster.core.archiving.archiver import Archiver
 from cluster.core.archiving.audit import Auditor
 from cluster.core.archiving.base_queue import BaseQueue
@@ -86,9 +85,18 @@ def line_begun_before_fork(patch: Patch) -> None:
     patch.set(catalog, "is_stranded", lambda *arguments: False)
 
 
-@mutant("retention keeps a base that a recovery has abandoned", _in("line-without-base-retained"), checker="archives")
+@mutant("retention keeps a base that a recovery has abandoned", _in("unrecorded-fork-retained"), checker="archives")
 def abandoned_line_retained(patch: Patch) -> None:
-    patch.set(Fork, "is_after", lambda *arguments: False)
+    _trust_newest_bases(patch)
+
+
+def _trust_newest_bases(patch: Patch) -> None:
+    """Make retention take each shard's current timeline from its newest base."""
+
+    def needed_for(days: int, bases: Any, now_ms: int, lines: Any, *arguments: Any) -> Any:
+        return before(days, bases, now_ms, {base.shard: base.line for base in sorted(bases)}, *arguments)
+
+    before = patch.set(retention, "needed_for", needed_for)
 
 
 @mutant("a restore believes a split that a recovery has overwritten in a gap", _in("overwritten-split"), checker="losses")
@@ -667,10 +675,7 @@ def urgent_base_not_advanced(patch: Patch) -> None:
 
 @mutant("retention lets an abandoned child cover the range of a live one", _in("abandoned-child-retained"), checker="archives")
 def unmapped_shard_covers_range(patch: Patch) -> None:
-    def needed_for(days: int, bases: Any, now_ms: int, mapped: Any, *arguments: Any) -> Any:
-        return before(days, bases, now_ms, [base.shard for base in bases], *arguments)
-
-    before = patch.set(retention, "needed_for", needed_for)
+    _trust_newest_bases(patch)
 
 
 @mutant("a node deletes commands that only an emptied archive had", _in("refill-of-old-commands"), checker="archives")
@@ -681,11 +686,6 @@ def old_commands_not_shipped_again(patch: Patch) -> None:
 @mutant("an erasure is dated by the timeline that shipped it again", _in("expired-erasure-shipped-again"), checker="losses")
 def reshipped_erasure_misdated(patch: Patch) -> None:
     patch.set(LogLineages, "committed_in", lambda lines, shard, number, index: number)
-
-
-@mutant("retention takes an abandoned child's base for its successor's", _in("repeated-child-retained"), checker="archives")
-def base_of_earlier_child_trusted(patch: Patch) -> None:
-    patch.set(known, "recovered_replica", lambda highest: 0)
 
 
 @mutant("a leader trusts a peer that uploaded a file to another archive", _in("file-in-previous-archive"), checker="archives")

@@ -42,33 +42,6 @@ the cluster receives no writes at all, or if a shard that changes gets no base.
 """
 
 
-CLOCKS_DIFFER_MS = 60_000
-"""The assumed upper bound on the clock skew between two shards."""
-
-
-class Fork(NamedTuple):
-    """The point at which a recovery from quorum loss began a new timeline of a shard, according to the cluster metadata.
-
-    entry: the first index of the new timeline.
-    at_ms: when the recovery was recorded, in Unix milliseconds.
-    is_repeated: whether another recorded recovery, which used a different source, began a timeline at the same index.
-    """
-
-    shard: ShardId
-    entry: LogIndex
-    at_ms: int
-    is_repeated: bool = False
-
-    def is_after(self, end: BaseEnd) -> bool:
-        """Whether a base of the shard belongs to an earlier timeline. A later restore's timeline may not have this fork either.
-
-        A recovery from a reserve often repeats the fork of the timeline that it abandons, and may have lost the record of that
-        timeline. Only the time then distinguishes their bases.
-        """
-        is_older = 0 < end.began_ms < self.at_ms - (0 if self.is_repeated else CLOCKS_DIFFER_MS)
-        return (is_older or self.entry not in end.lineage.forks) and end.lineage.line * 1000 <= self.at_ms
-
-
 class Needed(NamedTuple):
     """The set of archived objects that retention must keep.
 
@@ -121,29 +94,19 @@ class Needed(NamedTuple):
 
 
 def needed_for(
-    days: int,
-    bases: Mapping[BaseName, BaseEnd],
-    now_ms: int,
-    mapped: Iterable[ShardId],
-    recovered_ms: int = 0,
-    forks: Iterable[Fork] = (),
+    days: int, bases: Mapping[BaseName, BaseEnd], now_ms: int, lines: Mapping[ShardId, int], recovered_ms: int = 0
 ) -> Needed | None:
     """Return the objects that are needed to restore the last `days` days, or None if all are.
 
     bases: all complete bases.
     now_ms: the current time in Unix milliseconds. The period ends at the newest base if that is earlier, so neither a wrong
     clock nor a long outage of the cluster expires anything.
-    mapped: the shards in the shard map. The bases alone do not always show that a recovery has abandoned a shard.
-    recovered_ms: the time of the last recovery. No base reveals it until its timeline has one, and its fork may precede the
-    bases that would be kept.
-    forks: the last fork of each shard. A timeline without a base needs the older bases for longer.
+    lines: the current timeline of each shard, according to its leader. The bases alone do not always show that a recovery has
+    abandoned a shard or a timeline.
+    recovered_ms: the time of the last recovery. Its fork may precede the bases that would be kept.
     """
     since_ms = min([now_ms, max([end.now_ms for end in bases.values()], default=0)]) - days * DAY_MS
-    living = {SYSTEM_SHARD, *mapped}
-    oldest = {shard: base for shard, base in _oldest_needed(bases, since_ms).items() if shard in living}
-    for fork in forks:
-        if fork.shard in oldest and fork.is_after(bases[oldest[fork.shard]]):
-            del oldest[fork.shard]
+    oldest = {shard: base for shard, base in _oldest_needed(bases, since_ms).items() if base.line == lines.get(shard)}
     owned = sorted([(bases[base].start, bases[base].end) for shard, base in oldest.items() if shard != SYSTEM_SHARD])
     starts, ends = [start for start, _ in owned], [end for _, end in owned]
     # Each range is compared only with its predecessor: a grandparent's base is of no use once the parent's log has expired.

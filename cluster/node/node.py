@@ -445,14 +445,15 @@ class Node:
     async def _delete_outdated(self, store: ObjectStore) -> None:
         """Run archive retention while this node leads the system shard and may write to the archive."""
         from cluster.core.archiving.known import KnownHistory
-        from cluster.node.retention import delete_outdated
+        from cluster.node.retention import delete_outdated, restorable_shards
 
         def leads() -> bool:
             archiver = self.core.archiver
             return self.core.routes.leader(SYSTEM_SHARD) == self.node and archiver is not None and archiver.owns_archive
 
-        def known() -> KnownHistory:
-            return KnownHistory.of(self.core.router.map.state, self.core.metadata.current)
+        async def known() -> KnownHistory:
+            restorable = await restorable_shards(self.gateways.status_of, {self.node, *self.core.connected})
+            return KnownHistory.of(self.core.router.map.state, self.core.metadata.current, restorable)
 
         await delete_outdated(store, self.storage.cluster_id.hex(), self.config.archive_days, leads, known)
 

@@ -8,6 +8,7 @@ therefore never finds a partial base that appears complete.
 
 Invariants:
 - A run deletes an object only after it has read the bases that replace it, including their packs and bundles.
+- Nothing is deleted unless every shard's leader has just confirmed that the archive can restore the shard's current timeline.
 - Nothing is deleted from an archive that contains a shard or a timeline (`line`) unknown to the cluster.
 """
 
@@ -16,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -42,9 +43,10 @@ from cluster.archive.names import (
 from cluster.archive.objects import ObjectGone
 from cluster.archive.retention import Needed, needed_for, outlived_markers
 from cluster.core.archiving.known import KnownHistory
-from cluster.errors import ArchiveDamaged, ClusterError
-from cluster.ids import ShardId
+from cluster.errors import ArchiveDamaged, ClusterError, Unavailable
+from cluster.ids import NodeId, ShardId
 from cluster.logs import log_event
+from cluster.node.admin.node_calls import Row
 from cluster.node.base_checks import BaseChecks
 from cluster.node.membership.join_server import wall_ms
 from cluster.node.object_store import ObjectStore
@@ -61,24 +63,44 @@ _log = logging.getLogger(__name__)
 
 
 async def delete_outdated(
-    store: ObjectStore, cluster: str, days: int, leads: Callable[[], bool], known: Callable[[], KnownHistory]
+    store: ObjectStore, cluster: str, days: int, leads: Callable[[], bool], known: Callable[[], Awaitable[KnownHistory]]
 ) -> None:
     """Run retention daily until cancelled.
 
     store: this cluster's directory in the archive.
     leads: returns whether this node is responsible for retention.
+    known: asks the cluster for its shards and timelines.
     """
     stopped, thread = threading.Event(), None
     try:
         while True:
-            begins = leads() and (thread is None or not thread.is_alive())
-            if begins:
-                arguments = (store, cluster, days, known(), stopped)
-                thread = threading.Thread(target=_delete, args=arguments, name="retention", daemon=True)
-                thread.start()
-            await asyncio.sleep(EVERY_S if begins else LOOK_EVERY_S)
+            pause_s = LOOK_EVERY_S
+            if leads() and (thread is None or not thread.is_alive()):
+                if (history := await known()).lines:
+                    arguments, pause_s = (store, cluster, days, history, stopped), EVERY_S
+                    thread = threading.Thread(target=_delete, args=arguments, name="retention", daemon=True)
+                    thread.start()
+                else:
+                    _warn(Unavailable("not every shard's leader has confirmed its part of the archive (see moot status)"))
+            await asyncio.sleep(pause_s)
     finally:
         stopped.set()
+
+
+async def restorable_shards(
+    status_of: Callable[[NodeId], Awaitable[Row]], nodes: Iterable[NodeId]
+) -> list[tuple[ShardId, int]]:
+    """Return the shards that these nodes confirm as restorable from one and the same archive, each with its timeline.
+
+    status_of: calls AdminService.GetStatus on a node. Nodes that do not respond, and those before release 0.4, confirm nothing.
+    """
+    reports = []
+    for node in nodes:
+        with suppress(ClusterError):
+            reports.append((await status_of(node)).get("archive") or {})
+    if len({each["archive_id"] for each in reports if each.get("archive_id")}) > 1:
+        return []
+    return [(row["shard_id"], row["line"]) for each in reports for row in each.get("restorable", ())]
 
 
 def _delete(store: ObjectStore, cluster: str, days: int, known: KnownHistory, stopped: threading.Event) -> None:
@@ -199,7 +221,7 @@ def _needed(
     """
     usable = dict(complete)
     sound: set[BaseName] = set()
-    while (needed := needed_for(days, usable, now_ms, known.mapped, known.recovered_ms, known.forks)) is not None:
+    while (needed := needed_for(days, usable, now_ms, known.lines, known.recovered_ms)) is not None:
         unread = [base for base in needed.oldest.values() if base not in sound]
         if not unread:
             break

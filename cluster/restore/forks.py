@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from cluster.archive.retention import CLOCKS_DIFFER_MS
 from cluster.ids import ShardId
 from cluster.restore.restore_source import LogLineages
 from cluster.shardmap.recoveries import Recovery
+
+CLOCKS_DIFFER_MS = 60_000
+"""The assumed upper bound on the clock skew between two shards."""
 
 
 def forks_by_shard(lines: LogLineages, recoveries: Iterable[Recovery]) -> dict[ShardId, list[int]]:

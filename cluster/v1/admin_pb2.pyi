@@ -1161,22 +1161,26 @@ class RestorableShard(_message.Message):
     SHARD_ID_FIELD_NUMBER: _builtins.int
     HASH_BEGIN_FIELD_NUMBER: _builtins.int
     HASH_END_FIELD_NUMBER: _builtins.int
+    LINE_FIELD_NUMBER: _builtins.int
     shard_id: _builtins.int
     """The shard ID."""
     hash_begin: _builtins.int
     """The start of the shard's hash range, inclusive."""
     hash_end: _builtins.int
     """The end of the shard's hash range, exclusive."""
+    line: _builtins.int
+    """The number of the shard's current timeline, which is 0 until its first recovery or restore."""
     def __init__(
         self,
         *,
         shard_id: _builtins.int = ...,
         hash_begin: _builtins.int = ...,
         hash_end: _builtins.int = ...,
+        line: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hash_begin", b"hash_begin", "hash_end", b"hash_end", "shard_id", b"shard_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hash_begin", b"hash_begin", "hash_end", b"hash_end", "line", b"line", "shard_id", b"shard_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

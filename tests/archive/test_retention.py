@@ -37,7 +37,7 @@ class Bases(dict):
         return name
 
     def needed(self, days: int = 14, now_ms: int = NOW_MS) -> Needed | None:
-        return needed_for(days, self, now_ms, [base.shard for base in self])
+        return needed_for(days, self, now_ms, {base.shard: base.line for base in sorted(self)})
 
     def kept(self, *shards: int) -> set[int]:
         """The points of the bases of these shards that are needed."""
@@ -169,13 +169,13 @@ def test_a_shard_that_is_not_in_the_map_covers_no_documents() -> None:
     bases.add(2, 15, 40, owns=(HALF, HASH_SPACE))
     bases.add(1, 12, 30, line=1)
     bases.add(1, 20, 20, line=1, owns=(0, HALF))
-    assert needed_for(14, bases, NOW_MS, mapped=(1, 3)) is None
+    assert needed_for(14, bases, NOW_MS, {0: 0, 1: 1, 3: 1}) is None
     bases.add(3, 25, 20, line=1, owns=(HALF, HASH_SPACE))
-    assert needed_for(14, bases, NOW_MS, mapped=(1, 3)).oldest.keys() == {0, 1, 3}
+    assert needed_for(14, bases, NOW_MS, {0: 0, 1: 1, 3: 1}).oldest.keys() == {0, 1, 3}
 
 
 def test_without_the_system_shard_nothing_is_outdated() -> None:
-    assert needed_for(14, {}, NOW_MS, ()) is None
+    assert needed_for(14, {}, NOW_MS, {}) is None
     bases = Bases()
     bases.add(1, 10, 40)
     for base in [base for base in bases if base.shard == 0]:

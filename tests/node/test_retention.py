@@ -56,7 +56,7 @@ pytestmark = pytest.mark.slow
 CLUSTER = "0123456789abcdef" * 2
 DAYS = 7
 KEPT = 2
-KNOWN = KnownHistory(highest_shard=2, mapped=(1, 2))
+KNOWN = KnownHistory(highest_shard=2, lines={0: 0, 1: 0, 2: 0})
 
 
 class Written(Store):
@@ -344,7 +344,9 @@ def test_remains_of_a_base_go_and_what_cannot_be_read_stays(
 # -- whose turn it is ------------------------------------------------------------------------------------------------
 
 
-async def test_only_the_leader_of_the_system_shard_deletes(monkeypatch: pytest.MonkeyPatch, folder: ObjectStore) -> None:
+async def test_only_the_leader_of_the_system_shard_deletes_and_only_once_all_leaders_confirm(
+    monkeypatch, caplog, folder
+) -> None:
     monkeypatch.setattr(retention, "LOOK_EVERY_S", 0)
     ran, loop, asked = asyncio.Event(), asyncio.get_running_loop(), []
     monkeypatch.setattr(retention, "_delete", lambda *arguments: loop.call_soon_threadsafe(ran.set))
@@ -352,12 +354,31 @@ async def test_only_the_leader_of_the_system_shard_deletes(monkeypatch: pytest.M
     def leads() -> bool:
         assert not ran.is_set()
         asked.append(True)
-        return len(asked) == 3
+        return len(asked) >= 3
 
-    task = asyncio.create_task(delete_outdated(folder, CLUSTER, 14, leads, lambda: KNOWN))
+    async def known() -> KnownHistory:
+        return KNOWN if len(asked) > 3 else KNOWN._replace(lines={})
+
+    task = asyncio.create_task(delete_outdated(folder, CLUSTER, 14, leads, known))
     await ran.wait()
-    assert len(asked) == 3
+    assert len(asked) == 4
+    assert caplog.text.count("not every shard's leader has confirmed") == 1
     task.cancel()
+
+
+async def test_only_nodes_that_respond_and_share_an_archive_confirm_shards() -> None:
+    def confirming(archive_id: str, shard: int) -> dict:
+        return {"archive": {"archive_id": archive_id, "restorable": [{"shard_id": shard, "line": 7}]}}
+
+    statuses = {"a": confirming("01", 0), "b": confirming("01", 1), "moved": confirming("02", 2), "old": {"archive": {}}}
+
+    async def status_of(node: str) -> dict:
+        if node == "down":
+            raise Unavailable("no connection")
+        return statuses[node]
+
+    assert await retention.restorable_shards(status_of, ["a", "down", "old", "b"]) == [(0, 7), (1, 7)]
+    assert await retention.restorable_shards(status_of, ["a", "b", "moved"]) == []
 
 
 @pytest.fixture

@@ -130,8 +130,8 @@ def test_every_moment_of_the_window_is_restored_as_before(first: int) -> None:
         history = History(seed)
         before = history.ends()
         recovered_ms = max([at_ms for at_ms, _, _ in history.recoveries], default=0)
-        mapped = tuple(range(1, len(history.shards)))
-        verdicts = judged(history.folder, CLUSTER, KEPT, history.now_ms, KnownHistory(mapped[-1], mapped, recovered_ms))
+        lines = {shard.id: shard.lineage.line for shard in history.shards}
+        verdicts = judged(history.folder, CLUSTER, KEPT, history.now_ms, KnownHistory(max(lines), lines, recovered_ms))
         outdated = [name for name, is_outdated in verdicts if is_outdated]
         for name in outdated:
             del history.folder.objects[name]

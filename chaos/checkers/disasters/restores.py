@@ -122,7 +122,7 @@ def check_retention(world: DisasterWorld, leader: NodeCore) -> None:
         before = plan_restore(Archive(store, cluster), latest=True, before_gaps=True)
     except ArchiveDamaged:
         return
-    known = KnownHistory.of(leader.router.map.state, leader.metadata.current)
+    known = known_history(world, leader)
     with suppress(ArchiveDamaged):
         for name, is_outdated in judged(store, cluster, RETAINED_DAYS, world.true_wall_ms, known):
             if is_outdated and name.startswith(LOGS):  # a gap in today's sequence numbers would count as damage
@@ -135,6 +135,14 @@ def check_retention(world: DisasterWorld, leader: NodeCore) -> None:
         raise Violation("archives", f"retention has made the archive unrestorable: {error.message}") from error
     if lost := _first_lost(world, Contents(world, cluster, world.targets.uploaded_ms[cluster]), before, after, math.inf):
         raise Violation("archives", f"retention has made a restore lose {lost}")
+
+
+def known_history(world: DisasterWorld, leader: NodeCore) -> KnownHistory:
+    """Return what a node knows before it runs retention, once it has asked its connected peers."""
+    archivers = [world.nodes[name].core.archiver for name in (leader.node, *leader.connected) if world.nodes[name].up]
+    restorable = [replica for each in archivers if each is not None for replica in each.restorable]
+    lines = [(each.id, each.raft.configuration.lineage.line) for each in restorable]
+    return KnownHistory.of(leader.router.map.state, leader.metadata.current, lines)
 
 
 def _first_lost(world: DisasterWorld, contents: Contents, before: Plan, after: Plan, by_ms: float) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import math
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
@@ -12,6 +13,7 @@ from unittest.mock import patch
 import msgspec
 
 from chaos.checkers.disasters.archives import NOTICE_MS, restored_in_memory
+from chaos.checkers.disasters.restores import known_history
 from chaos.checkers.violation import Violation
 from chaos.sim import divergence, uploading
 from chaos.sim.disasters.plan import BACKLOG_COMMANDS
@@ -23,7 +25,6 @@ from cluster.archive.logs import encode_log
 from cluster.archive.names import BASES, CODE, DAY_MS, ERASED, FILES, LOGS, NODES, PACKS, code_name, day_of, node_name
 from cluster.archive.packs import Pack, encode_pack
 from cluster.core.archiving.audit import LOGS_MAX
-from cluster.core.archiving.known import KnownHistory
 from cluster.errors import ArchiveDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.node.divergence_hook import LeakingLoader
@@ -493,7 +494,7 @@ async def _resume_and_check_file(stage: Stage) -> None:
 async def abandoned_base_retained(stage: Stage) -> None:
     """A leader archives a base that includes a command, and is destroyed. The other replicas isolate that command.
 
-    Retention then runs before another base is uploaded.
+    Retention then runs before another base is old enough. The episode withholds that base, which the leader would confirm.
     """
     world = stage.world
     await stage.elect(FIRST, N1)
@@ -510,7 +511,7 @@ async def abandoned_base_retained(stage: Stage) -> None:
     await stage.isolate(FIRST, on=N2)
     await until(lambda: bool(read_catalog(archive).abandoned))
     await stage.ship()
-    run_retention_days_later(stage)
+    run_retention_days_later(stage, confirmed={SYSTEM_SHARD: 0, FIRST: 0})
     try:
         plan_restore(archive)
     except ArchiveDamaged as error:
@@ -801,15 +802,18 @@ def _store(stage: Stage) -> ObjectStore:
     return stage.world.stores.store.of(stage.world.machines.cluster.hex())
 
 
-def run_retention_days_later(stage: Stage) -> None:
+def run_retention_days_later(stage: Stage, confirmed: Mapping[ShardId, int] | None = None) -> None:
     """Run retention as if `archive_days` plus three days had passed. No run lasts that long, so the cutoff is in the future.
 
     Expired log objects are emptied instead of deleted. Real retention never deletes such recent objects, so a restore would
     treat a gap in their sequence numbers as data loss.
+
+    confirmed: replaces the timelines that the leaders confirm.
     """
     world, store = stage.world, _store(stage)
     cores = [node.core for node in world.machines.existing if node.up]
-    known = max([KnownHistory.of(core.router.map.state, core.metadata.current) for core in cores])
+    known = known_history(world, max(cores, key=lambda core: (core.metadata.current.version, len(core.connected))))
+    known = known._replace(lines=confirmed or known.lines)
     for name, is_outdated in judged(store, world.machines.cluster.hex(), -3, world.true_wall_ms, known):
         if is_outdated and name.startswith(LOGS):
             cluster = world.machines.cluster.hex()

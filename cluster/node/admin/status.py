@@ -260,7 +260,12 @@ def _archive_progress(core: NodeCore) -> Row | None:
         "unidentified": not archiver.identity.id,
         "shards_without_packs": sorted(archiver.without_packs),
         "restorable": [
-            {"shard_id": each.id, "hash_begin": each.cache.interval[0], "hash_end": each.cache.interval[1]}
+            {
+                "shard_id": each.id,
+                "hash_begin": each.cache.interval[0],
+                "hash_end": each.cache.interval[1],
+                "line": each.raft.configuration.lineage.line,
+            }
             for each in archiver.restorable
         ],
     }

@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from cluster.config import NodeConfig, disclosed
 from cluster.core.node_core import NodeCore
@@ -36,6 +36,7 @@ from cluster.node.open_files import OpenFiles
 from cluster.node.public_pages import PublicPages
 from cluster.session.operations import Operation, Reply
 from cluster.shard.model.metadata_cache import MetadataCache
+from cluster.shard.system.program import OPERATOR
 
 if TYPE_CHECKING:
     from cluster.gateway.guard import App
@@ -58,6 +59,11 @@ class Gateways:
     client: Gateway
     http: HttpGateway | None
     metrics: HttpServer | None
+    backend: NodeBackend
+
+    async def status_of(self, node: NodeId) -> dict[str, Any]:
+        """Call AdminService.GetStatus on any node. Raises ClusterError."""
+        return await self.backend.admin("GetStatus", {}, str(OPERATOR), node)
 
     @property
     def streams(self) -> Mapping[str, int]:
@@ -218,6 +224,7 @@ def build_servers(
         ),
         _http_gateway(config, backend, _limits(config, files.http, secure=secure), sessions, security, guests),
         _metrics_server(config, node_metrics, times),
+        backend,
     )
 
 

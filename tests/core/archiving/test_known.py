@@ -34,3 +34,11 @@ def test_a_line_needs_a_recovery_of_its_time() -> None:
     lines = (0, 1, NOW_MS // 1000 + 60, (NOW_MS + 2 * DAY_MS) // 1000)
     assert list(map(KnownHistory.of(MAP, ClusterMetadata()).has_line, lines)) == [True, False, False, False]
     assert list(map(KnownHistory.of(MAP, RECOVERED).has_line, lines)) == [True, True, True, False]
+
+
+def test_timelines_are_known_only_once_every_leader_has_confirmed_one() -> None:
+    def lines(*restorable):
+        return KnownHistory.of(MAP, RECOVERED, restorable).lines
+
+    assert lines((0, 0), (1, 7), (9, 0)) == {0: 0, 1: 7}
+    assert lines((0, 0), (9, 0)) == lines((1, 7)) == lines((0, 0), (1, 0), (1, 7)) == {}
