@@ -688,6 +688,15 @@ def reshipped_erasure_misdated(patch: Patch) -> None:
     patch.set(LogLineages, "committed_in", lambda lines, shard, number, index: number)
 
 
+@mutant("a restore trusts a restarted survivor's commit index", _in("expired-erasure-after-restart"), checker="losses")
+def unconfirmed_erasure_counts_as_later(patch: Patch) -> None:
+    def committed_in(lines: LogLineages, shard: Any, number: int, index: LogIndex) -> Any:
+        shipped = lines.get((shard, number))
+        return before(lines, shard, number, index) if shipped and index <= (shipped.inherited or 0) else number
+
+    before = patch.set(LogLineages, "committed_in", committed_in)
+
+
 @mutant("a leader trusts a peer that uploaded a file to another archive", _in("file-in-previous-archive"), checker="archives")
 def file_of_other_archive_trusted(patch: Patch) -> None:
     patch.set(Archiver, "uses_other_archive", lambda archiver, node: False)

@@ -527,6 +527,8 @@ def _is_enough(catalog: Catalog) -> bool:
         return False  # the target time may fall in a timeline that ended days ago
     if any(line.ends_before_fork for line in catalog.lines.values()):
         return False  # the previous timeline may be longer, and may have ended days ago
+    if any(line.has_unconfirmed_erasure for line in catalog.lines.values()):
+        return False  # see `LogLineages.committed_in`
     newest = {shard: line for (shard, _), line in sorted(catalog.lines.items())}
     met = {shard for shard, line in newest.items() if line.segments}
     _cut(catalog, lambda later: LogIndex(later.first - 1))  # the exact index does not matter here

@@ -157,6 +157,11 @@ class LogLineage:
         return bool(self.segments) and self.logged < self.lineage.fork
 
     @property
+    def has_unconfirmed_erasure(self) -> bool:
+        """Whether a survivor has shipped an erasure from before the fork, without knowing that it was committed."""
+        return any((self.inherited or 0) < each.entry < self.lineage.fork for part in self.segments for each in part.erasures)
+
+    @property
     def has_begun(self) -> bool:
         """Whether the archive has any state from the fork onward."""
         return bool(self.bases) or not self.ends_before_fork
@@ -252,12 +257,18 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
         self._removed[shard, number] = self._by_shard[shard].pop(number)
 
     def committed_in(self, shard: ShardId, number: int, index: LogIndex) -> int:
-        """Return the earlier archived timeline that had committed an entry which timeline `number` shipped, or `number`."""
+        """Return the earlier timeline that had committed an entry which timeline `number` shipped, or `number`.
+
+        A survivor may not know which of its entries were committed, for example after a restart. Such an entry counts as
+        committed if the earlier timeline's log has expired or has a gap there. Otherwise that log speaks for itself.
+        """
         shipped = self.get((shard, number)) or self._removed.get((shard, number))
-        if shipped is None or index > (shipped.inherited or 0):
+        if shipped is None or not any(other < number for other in self.of(shard)):
             return number
         earlier = shipped.lineage.until(index).line
-        return earlier if (shard, earlier) in self else number
+        segments = self[shard, earlier].segments if (shard, earlier) in self else []
+        is_logged = any(each.first <= index <= each.last for each in segments)
+        return number if index > (shipped.inherited or 0) and is_logged else earlier
 
 
 class RestoreSource(NamedTuple):

@@ -38,7 +38,9 @@ from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.archiving.known import KnownHistory
 from cluster.errors import ArchiveDamaged, InvalidRequest, Unavailable
 from cluster.ids import DocumentId
+from cluster.local.ports import choose_ports
 from cluster.node import retention
+from cluster.node.node import Node
 from cluster.node.object_store import ObjectStore
 from cluster.node.retention import delete_outdated, judged
 from cluster.raft.lineage import UNFORKED
@@ -49,6 +51,7 @@ from cluster.shard.model.document import DocumentCheckpoint
 from tests.core.archiving.films import archived, hung
 from tests.core.archiving.store import Store, add, ask, leader_of, shard_of, started
 from tests.core.files.album import ALBUM
+from tests.node.membership.test_bootstrap import a_cluster, configured
 from tests.restore.restored import NODE, record, restored
 
 pytestmark = pytest.mark.slow
@@ -364,6 +367,26 @@ async def test_only_the_leader_of_the_system_shard_deletes_and_only_once_all_lea
     assert len(asked) == 4
     assert caplog.text.count("not every shard's leader has confirmed") == 1
     task.cancel()
+
+
+@pytest.mark.slow
+async def test_real_nodes_confirm_their_timelines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retention, "LOOK_EVERY_S", 0.1)
+    runs, loop = asyncio.Queue(), asyncio.get_running_loop()
+    monkeypatch.setattr(retention, "_delete", lambda *arguments: loop.call_soon_threadsafe(runs.put_nowait, arguments[3]))
+    (tmp_path / "archive").mkdir()
+    archived = {"archive": str(tmp_path / "archive"), "archive_every_ms": 100}
+    async with a_cluster(tmp_path, shards=2, **archived) as (_, address):
+        assert (await runs.get()).lines == {0: 0, 1: 0, 2: 0}
+        second = Node(configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=[address], **archived))
+        await second.start()
+        try:
+            async with asyncio.timeout(60):
+                while not (forwarded := await retention.restorable_shards(second.gateways.status_of, ["n1"])):  # noqa: ASYNC110
+                    await asyncio.sleep(0.05)
+        finally:
+            await second.stop()
+    assert set(forwarded) <= {(0, 0), (1, 0), (2, 0)}
 
 
 async def test_only_nodes_that_respond_and_share_an_archive_confirm_shards() -> None:

@@ -13,6 +13,7 @@ from cluster.raft.lineage import Lineage
 from cluster.restore.catalog import Archive
 from cluster.restore.erased import erased_later
 from cluster.restore.layout import Layout
+from cluster.restore.replayed import Erasure
 from cluster.restore.restore import plan_restore
 from cluster.restore.restore_source import LogLineages, LogSegment, RestoreSource
 from cluster.restore.verify import verify, verify_with_plan
@@ -125,6 +126,19 @@ def test_an_erasure_that_a_survivor_ships_again_is_no_later_one() -> None:
     recover_from_the_first(world, store)
     assert len(store.names(ERASED)) == 2
     assert total(restored(store, at_ms=at_ms), "a") == b"37"
+
+
+@pytest.mark.parametrize(("first_logged", "is_left_out"), [(1, True), (6, False)])
+def test_the_earlier_log_decides_about_an_erasure_that_a_survivor_could_not_confirm(first_logged, is_left_out) -> None:
+    """If that log has another entry 5, only the recovery has committed the erasure."""
+    document, lines = DocumentId("tally", "a"), LogLineages()
+    earlier = LogSegment(first_logged, 9, "", ShardId(1), 0)
+    lines.add(ShardId(1), Lineage()).segments.append(earlier)
+    again = LogSegment(1, 7, "", ShardId(1), 1, erasures=(Erasure(5, 0, document, history=True),))
+    lines.add(ShardId(1), Lineage((7,))).segments.append(again)
+    assert lines[1, 1].has_unconfirmed_erasure
+    erased = erased_later(Archive(Bucket(), CLUSTER), lines, layout_of(RestoreSource(None, [earlier], Lineage(), 9)))
+    assert (document in erased) == is_left_out
 
 
 def test_another_erasure_at_the_same_place_of_a_later_line_counts() -> None:
