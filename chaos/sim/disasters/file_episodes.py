@@ -150,15 +150,33 @@ async def file_in_previous_archive(stage: Stage) -> None:
 
     Its document then drops the file, so nothing verifies the file in the new archive.
     """
-    await _ship_to_previous_archive(stage, successor=None)
+    await _ship_to_previous_archive(stage)
+    await _finish_move(stage)
 
 
 async def file_flagged_before_election(stage: Stage) -> None:
     """Like `file_in_previous_archive`, but the leader that has the file queued hands over its shard, as before a restart."""
-    await _ship_to_previous_archive(stage, successor=N3)
+    await stage.elect(await _ship_to_previous_archive(stage), N3)
+    await _finish_move(stage)
 
 
-async def _ship_to_previous_archive(stage: Stage, successor: NodeId | None) -> None:
+async def file_flagged_by_next_leader(stage: Stage) -> None:
+    """Like `file_in_previous_archive`, but the node that uploaded the file moves to the new archive and leads both shards."""
+    await _finish_move(stage, handed_over=await _ship_to_previous_archive(stage))
+
+
+async def file_flagged_by_download(stage: Stage) -> None:
+    """Like `file_in_previous_archive`, but the queued file is corrupt, and is fetched from the node that uploaded it."""
+    await _ship_to_previous_archive(stage)
+    nodes = [stage.world.nodes[name] for name in (N1, N3)]
+    for node in nodes:
+        node.ask(lambda core, now_ms: core.files.found_damaged(HASH, core._turn.batch))
+    await until(lambda: all((file := node.core.files.store.find(HASH)) is not None and file.archived for node in nodes))
+    await _finish_move(stage)
+
+
+async def _ship_to_previous_archive(stage: Stage) -> ShardId:
+    """Make N2 upload a file to the previous archive. Return another shard that references it, for which N1 has it queued."""
     world = stage.world
     await stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
     await stage.complete_archive()
@@ -185,30 +203,44 @@ async def _ship_to_previous_archive(stage: Stage, successor: NodeId | None) -> N
     stage.resume_uploads(N2)
     await until(lambda: (file := world.nodes[N2].core.files.store.find(HASH)) is not None and file.archived)
     await stage.ship()  # its peers have received the notice
-    for name in (N1, N3):
-        archiver = world.nodes[name].core.archiver
-        assert archiver is not None, "the episode has an archive"
-        setattr(archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010 (as if it were one of thousands)
-    if successor is not None:
-        await stage.elect(kept, successor)
-    stage.resume_uploads(N1)
+    _audit_no_files(stage, N1, N3)
     take_down = msgspec.json.encode({"name": "picture"})
     await stage.traffic.insist(Operation(0, Kind.SEND, uploading.SPACE, moved, CLIENT, "take_down", take_down))
 
     def save(core: NodeCore, now_ms: float) -> None:
-        replica = core.replicas[shard_of(moved)]
-        replica.save_some(replica.applied, core._turn)
+        for replica in core.replicas.values():  # a replayed reference would clear the flag
+            replica.save_some(replica.applied, core._turn)
 
     for node in world.machines.existing:  # a reference stays indexed until its checkpoint is replaced
-        while node.core.replicas[shard_of(moved)].stored.names_file(HASH):
+        while node.core.replicas[shard_of(moved)].stored.names_file(HASH) or node.core.replicas[kept].cache.unsaved:
             node.ask(save)
             await asyncio.sleep(LOOK_S)
     await stage.housekeep()
+    return kept
+
+
+async def _finish_move(stage: Stage, handed_over: ShardId | None = None) -> None:
+    """Restart N2 with the new archive, and check that this archive has the file once it counts as complete.
+
+    handed_over: a shard that N2 takes over before N1 can upload files again.
+    """
     stage.restart(N2)
-    world.archives.exchanged(emptied=False)
+    _audit_no_files(stage, N2)
+    if handed_over is not None:
+        await stage.elect(handed_over, N2)
+    stage.resume_uploads(N1)
+    stage.world.archives.exchanged(emptied=False)
     await stage.complete_archive()
     if not _is_archived(stage):
         raise Violation("archives", "`moot status` has no finding, but only the previous archive has a referenced file")
+
+
+def _audit_no_files(stage: Stage, *names: NodeId) -> None:
+    """Keep these nodes' audits from sampling the file, as if it were one of thousands."""
+    for name in names:
+        archiver = stage.world.nodes[name].core.archiver
+        assert archiver is not None, "the episode has an archive"
+        setattr(archiver._auditor, "_sample_files", lambda *_: None)  # noqa: B010
 
 
 def _is_archived(stage: Stage) -> bool:
