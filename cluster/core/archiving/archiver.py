@@ -494,7 +494,7 @@ class Archiver:
         self.tell([replica])
 
     def _files_checked(self, replica: ShardReplica) -> None:
-        """Record that all large files of a shard are in the archive."""
+        """Record that all of a shard's large files that this node has are in the archive."""
         assert replica.archive is not None, "archiving is on"
         self._note(replica, replica.archive, replace(replica.archive.archived, files_checked=True), math.inf)
         self.tell([replica])

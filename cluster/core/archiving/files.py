@@ -4,9 +4,12 @@ Documents do not wait for the upload, so bases and log objects may reference fil
 `archived` flag for each file (`StoredFile`). A new leader scans its shard's references and ships the files that its predecessor
 did not.
 
-The flag does not identify the archive, so until `Archived.files_checked` is set, the leader verifies each flagged file in the
-store. The flag also becomes stale while no document references the file, so every replica clears it when a command references
-the file again.
+The flag is only a hint. It identifies no archive, and other shards, peers and earlier processes all set it. It only makes the
+leader look for the file in the store before uploading it. Retention may delete a file that no document references, so every
+replica clears the flag when a command references the file again.
+
+Invariant: a leader is `behind` until it has itself, in its current term, uploaded each of its shard's files to the current
+archive or found it there.
 
 Invariant: a file is flagged as archived only after all its pieces are uploaded. A piece whose upload took so long that it may
 have expired is shipped again under a later day (`cluster.archive.retention`).
@@ -80,7 +83,8 @@ class FileShipper:
 
     bytes_per_second: the rate limit.
     kept_ms: the retention period of the archive.
-    checked: called once every file of a shard that needed verifying has been either found in the archive or uploaded.
+    checked: called for a shard without `Archived.files_checked` once a scan after its base has found or uploaded all its local
+    files.
     """
 
     def __init__(
@@ -115,8 +119,8 @@ class FileShipper:
         self._unreadable: set[ShardId] = set()
         """The shards whose scan stopped at a corrupt reference."""
         self._queue: dict[tuple[str, ShardId], bool] = {}
-        """The files that may not be archived, once for each referencing shard, because any of them may change leader. The value
-        is True if the file's flag is unreliable, because it predates the reference or came from another node.
+        """The files to verify or upload, once for each referencing shard, because any of them may change leader. The value is
+        True if an archived copy may predate the reference, and must therefore be renewed.
         """
         self._absent: dict[str, set[ShardId]] = {}
         """Like `_queue`, for files that this node has not received yet."""
@@ -195,8 +199,8 @@ class FileShipper:
             self._end_checks()
 
     def _end_checks(self) -> None:
-        """Mark the scanned shards as verified, except those that are still waiting to receive a file."""
-        checked, self._checking = self._checking.difference(*self._absent.values()), set()
+        """Mark the scanned shards as verified, so that audits sample their files. An absent file is queued when it arrives."""
+        checked, self._checking = self._checking, set()
         for shard in sorted(checked):
             replica = self._served(shard)
             if replica is not None and self._terms.get(shard) == replica.raft.term:
@@ -296,14 +300,12 @@ class FileShipper:
             del self._scans[shard]
 
     def _note(self, hash: str, shard: ShardId) -> None:
-        """Queue a file that a document of this shard references, if it may need shipping."""
-        replica = self._served(shard)
-        if replica is None:
+        """Queue a file that a document of this shard references, whatever its flag."""
+        if self._served(shard) is None:
             return  # its leader ships it
-        file = self._find(hash)
-        if file is None:
+        if self._find(hash) is None:
             self._absent.setdefault(hash, set()).add(shard)
-        elif not file.archived or _is_unchecked(replica):
+        else:
             self._queue.setdefault((hash, shard), False)
 
     def _find(self, hash: str) -> StoredFile | None:
@@ -322,7 +324,7 @@ class FileShipper:
             return None
         if file is None and replica.stored.names_file(hash):  # it was corrupt, and is being fetched again
             self._absent.setdefault(hash, set()).add(shard)
-        if file is None or (file.archived and not withdrawn and not _is_unchecked(replica)):
+        if file is None:
             return None
         return _Shipment(hash, shard, file, in_doubt=file.archived or withdrawn, withdrawn=withdrawn)
 
@@ -371,7 +373,7 @@ class FileShipper:
             self._tell(shipment)
 
     def _tell(self, shipment: _Shipment) -> None:
-        """Flag a file as archived and notify the followers, so that no other node ships it."""
+        """Flag a file as archived and notify the followers, so that no other node uploads it again."""
         self._files.note_archived(shipment.hash, self._context.turn.batch)
         replica = self._replicas.get(shipment.shard)
         for _, node in () if replica is None else replica.raft.configuration.places:
@@ -392,5 +394,5 @@ def _is_mapped(replica: ShardReplica, shard_map: ShardMap) -> bool:
 
 
 def _is_unchecked(replica: ShardReplica) -> bool:
-    """Whether the `archived` flags of a shard's files may refer to a different archive."""
+    """Whether a shard's files must be verified after a base. Until a base lists a file, retention may delete it."""
     return replica.archive is not None and not replica.archive.archived.files_checked
