@@ -237,6 +237,25 @@ def test_a_restored_cluster_finds_a_file_that_is_copied_to_the_archive_later(mon
     assert has(node, hash)
 
 
+def test_an_idle_shard_audits_the_files_that_arrived_after_its_base() -> None:
+    _, store, client = archived()
+    hash, _ = hung(client)
+    store.run(1_000)
+    hidden = {name: store.objects.pop(name) for name in names(store, hash)}
+    again = started_again(store)
+    shared = Shared(again, store)
+    shared.repeated += (FILES,)
+    shared.run(15_000)
+    store.objects |= hidden
+    again.leader("wall", "album").core.files.not_archived.clear()
+    shared.run(15_000)
+    for name in names(shared, hash):
+        del shared.objects[name]
+    assert not again.leader("wall", "album").core.archiver.files.behind
+    shared.run(15_000)
+    assert names(shared, hash)
+
+
 def test_a_file_that_is_nowhere_is_gone_and_holds_up_nobody() -> None:
     _, store, client = archived()
     hash, _ = hung(client)
