@@ -19,7 +19,7 @@ from cluster.core.archiving.audit import Auditor
 from cluster.core.archiving.base_queue import BaseQueue
 from cluster.core.archiving.bases import Base
 from cluster.core.archiving.code import CodeShipper
-from cluster.core.archiving.files import FileShipper
+from cluster.core.archiving.files import FileShipper, _is_unchecked, _Shipment
 from cluster.core.archiving.history import HistoryShipper
 from cluster.core.archiving.identity import ArchiveIdentity
 from cluster.core.archiving.logs import LogObject
@@ -435,6 +435,7 @@ def file_routed_by_stale_map(patch: Patch) -> None:
 @mutant("a file that is named again still counts as archived", _in("file-named-again"), checker="archives")
 def stale_file_note_trusted(patch: Patch) -> None:
     patch.set(FileShipper, "_named", FileShipper._note)
+    _trust_file_flags(patch)
     _audit_nothing(patch)
 
 
@@ -477,11 +478,13 @@ def stale_log_object_counted(patch: Patch) -> None:
 @mutant("files count as archived after a gap that a base covers", _in("file-in-covered-gap"), checker="archives")
 def files_of_covered_gap_trusted(patch: Patch) -> None:
     patch.set(archiving, "_follows_gap", lambda *_: False)
+    _trust_file_flags(patch)
 
 
 @mutant("files count as archived after a gap before a shard's first log", _in("file-before-first-log"), checker="archives")
 def files_before_first_log_trusted(patch: Patch) -> None:
     patch.set(archiving, "_follows_gap", lambda part, archived: 0 < archived.through < part.first - 1)
+    _trust_file_flags(patch)
 
 
 @mutant("audits ignore code that only a base references", _in("old-code-deleted"), checker="archives")
@@ -688,9 +691,21 @@ def base_of_earlier_child_trusted(patch: Patch) -> None:
     patch.set(known, "recovered_replica", lambda highest: 0)
 
 
-@mutant("a leader trusts a peer that uploaded a file to another archive", _in("file-in-previous-archive"), checker="archives")
+@mutant("a leader trusts a file's flag from another archive", _in("file-flagged-by-next-leader"), checker="archives")
 def file_of_other_archive_trusted(patch: Patch) -> None:
-    patch.set(Archiver, "uses_other_archive", lambda archiver, node: False)
+    _trust_file_flags(patch)
+
+
+def _trust_file_flags(patch: Patch) -> None:
+    """Make leaders skip flagged files once a shard's files count as checked, so that an election repairs nothing."""
+
+    def next_shipment(shipper: FileShipper) -> _Shipment | None:
+        shipment: _Shipment | None = original(shipper)
+        if shipment is None or shipment.withdrawn or _is_unchecked(shipper._replicas[shipment.shard]):
+            return shipment
+        return None if shipment.file.archived else shipment
+
+    original = patch.set(FileShipper, "_next", next_shipment)
 
 
 @mutant("a parent's base after its split hides its earlier range", _in("parent-with-only-narrow-base"), checker="losses")

@@ -436,6 +436,8 @@ _episode(archive=PROMPT, quiet=True)(file_episodes.file_with_stale_map)
 _episode(archive=PROMPT, quiet=True)(file_episodes.file_with_corrupt_index)
 _episode(shards=2, archive=PROMPT, quiet=True, extra_ms=10_000.0)(file_episodes.file_in_previous_archive)
 _episode(shards=2, archive=PROMPT, quiet=True, extra_ms=10_000.0)(file_episodes.file_flagged_before_election)
+_episode(shards=2, archive=PROMPT, quiet=True, extra_ms=10_000.0)(file_episodes.file_flagged_by_next_leader)
+_episode(shards=2, archive=PROMPT, quiet=True, extra_ms=10_000.0)(file_episodes.file_flagged_by_download)
 _episode(archive=PROMPT, quiet=True, extra_ms=15_000.0)(file_episodes.file_with_corrupt_copy)
 
 
