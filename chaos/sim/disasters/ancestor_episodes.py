@@ -170,20 +170,8 @@ async def archive_just_ahead_of_unapplied_cession(stage: Stage) -> None:
 
 async def rerun_before_unapplied_cession(stage: Stage) -> None:
     """Like `archive_ahead_of_unapplied_cession`, but the recovery is interrupted, and a rerun has no archive."""
-    world = stage.world
     child, number, _ = await _lose_child_before_cession(stage, commands=10)
-
-    def interrupt(step: str) -> None:
-        if step == f"{N4} has fenced the lost nodes":
-            raise Interrupted
-
-    await stage.dry_run(N2, N3, N5, only=ALL, archive=True)  # waits until the survivors have noticed the loss
-    archive = world.stores.archive_of(world.machines.cluster)
-    work = Recovery(world.machines.places, frozenset({N2, N3, N5}), open_archive=lambda _: archive)
-    confirmed = await work.plan()
-    world.safety_copies.began(confirmed)
-    with suppress(Interrupted):
-        await work.carry_out(confirmed, "an episode", interrupt)
+    confirmed = await _interrupt_after(stage, f"{N4} has fenced the lost nodes", N2, N3, N5)
     rerun = await stage.dry_run(N2, N3, N5, only=ALL)
     told, kept = (next(each for each in plan.shards if each.shard == child) for plan in (confirmed, rerun))
     if kept.reach_at(MIDDLE) < told.reach_at(MIDDLE) and not rerun.lowered:
@@ -191,7 +179,25 @@ async def rerun_before_unapplied_cession(stage: Stage) -> None:
         raise Violation("losses", f"a rerun keeps shard {child} {less}, without --accept-less")
     stage.remove_cause(number)
     stage.use_archive()
-    stage.resume_uploads(*world.names)
+    stage.resume_uploads(*stage.world.names)
+
+
+async def _interrupt_after(stage: Stage, text: str, *lost: NodeId) -> RecoveryPlan:
+    """Run a recovery with `--archive` until it reports a step that contains `text`. Return the confirmed plan."""
+
+    def interrupt(step: str) -> None:
+        if text in step:
+            raise Interrupted
+
+    world = stage.world
+    await stage.dry_run(*lost, only=ALL, archive=True)  # waits until the survivors have noticed the loss
+    archive = world.stores.archive_of(world.machines.cluster)
+    work = Recovery(world.machines.places, frozenset(lost), open_archive=lambda _: archive)
+    plan = await work.plan()
+    world.safety_copies.began(plan)
+    with suppress(Interrupted):
+        await work.carry_out(plan, "an episode", interrupt)
+    return plan
 
 
 async def _lose_child_before_cession(stage: Stage, commands: int) -> tuple[ShardId, int, object]:
@@ -240,6 +246,41 @@ async def parent_with_only_narrow_base(stage: Stage) -> None:
     plan = await stage.dry_run(N3, N4, N5, only=ALL, archive=True)
     if child in plan.dead:
         raise Violation("losses", f"shard {child} is to start empty, although its parent's archived log has its documents")
+    stage.resume_uploads(*world.names)
+
+
+async def late_parent_beside_loaded_child(stage: Stage) -> None:
+    """A recovery loads a child from its parent's archive, and is interrupted. An unknown node has a newer parent."""
+    world, node = stage.world, stage.world.nodes[N4]
+    await elect_and_archive(stage, system=N3)
+    stage.partition(N1)
+    await stage.write()
+    await stage.ship()
+    stage.stall_uploads(*world.names)
+    await stage.write([stage.key_in(PARENT)])
+    await stage.ship()  # so that the stalled upload contains none of the following entries
+    await world.machines.add()
+    await stage.move(PARENT, N1, N4)
+    await stage.write([LAST_KEY], times=3)
+    await stage.housekeep()  # N4 has synced all commands
+    written = world.journals.commands[LAST_KEY][-1].logged
+    node.kill(1.0)
+    stage.partition(N4)
+    await stage.elect(await stage.split(PARENT, MIDDLE), N3)
+    await stage.cut_log(PARENT)
+    delete_bases(stage)
+    stage.resume_uploads(N2)
+    await base_of(stage, PARENT)
+    stage.destroy(N2, N3)
+    child = (await stage.dry_run(N2, N3, only=ALL, archive=True)).shards[-1].shard
+    await _interrupt_after(stage, f"of shard {child}", N2, N3)
+    node.restart()
+    await until(lambda: node.up)
+    plan = await stage.dry_run(N2, N3, only=ALL, archive=True)
+    order = next(each for each in plan.shards if each.start == MIDDLE)
+    if N4 not in (order.source, *order.forfeited):
+        raise Violation("losses", f"{N4} has {LAST_KEY} up to {written}, but a rerun keeps {order.kept[1]}: {order.caution!r}")
+    await stage.try_recovery(N2, N3)
     stage.resume_uploads(*world.names)
 
 
