@@ -20,8 +20,9 @@ NO_GAP: HistoryGap = NOWHERE, NOWHERE
 Recency = tuple[int, int, LogIndex]
 """A sort key for sources of one hash in the logs of different shards: by timeline, the shard's first hash, and last index.
 
-Parent and child use the same indexes after a split. However, a child has everything that its parent ever had for its hashes,
-and it starts at a higher hash.
+Parent and child use the same indexes after a split. However, a child that the split created has everything that its parent ever
+had for its hashes, and it starts at a higher hash. A child that a recovery loaded may have less, so a higher first hash ranks
+sources, but does not prove that one contains another (`StoredCopy.exceeds`).
 """
 
 
@@ -172,6 +173,11 @@ class SurvivingReplica:
         return Extent(self.line, self.last_term, max(self.last_index, self.saved))
 
     @property
+    def committed(self) -> LogIndex:
+        """The highest index that it knows to be committed."""
+        return max(self.commit_index, self.applied, self.saved)
+
+    @property
     def is_corrupt(self) -> bool:
         """Whether no recovery can continue from it, even after a restart."""
         return bool(self.unwell) and not (self.halted_at or self.needs_restart)
@@ -183,8 +189,7 @@ class SurvivingReplica:
 
     def has_more_than(self, other: Extent) -> bool:
         """Return whether its log or checkpoints may include a committed entry that another copy does not have."""
-        committed = max(self.commit_index, self.applied, self.saved)
-        return self.newness > (other.line, other.term, other.index) or (self.line, committed) > (other.line, other.index)
+        return self.newness > (other.line, other.term, other.index) or (self.line, self.committed) > (other.line, other.index)
 
     def may_have_run(self, isolation: UnsafeIsolation) -> bool:
         """Return whether it may have run a command that was isolated in its timeline.
@@ -216,12 +221,24 @@ class StoredCopy:
         at = max(self.start, source.start)
         own = recency_at(at, self.start, replica.extent, replica.splits)
         kept = recency_at(at, source.log_start, source.extent, source.splits)
+        if self.start < source.log_start and own[0] == kept[0]:
+            return self._is_ahead_of_descendant(at, own[2], source.extent.term, kept[2])
         if self.start > source.log_start:
             is_same_log = replica.loaded  # it may have come from that ancestor
         else:
             has_left = (own[0], kept[0]) != (replica.line, line)  # a log has forked since the range left it
             is_same_log = (replica.shard == source.shard or self.start == source.log_start) and not has_left
         return replica.has_more_than(source.extent) if is_same_log else own > kept
+
+    def _is_ahead_of_descendant(self, at: int, own_index: LogIndex, term: Term, index: LogIndex) -> bool:
+        """Return whether this copy, which has a hash up to `own_index`, may have more than a descendant in the same timeline.
+
+        A child continues the terms and indexes of its parent, so its last entry shows how much of the parent's log it includes.
+        """
+        replica = self.replica
+        if own_index > index:
+            return replica.last_term >= term or replica.committed > index
+        return replica.last_term > term and not any(each.at <= at for each in replica.splits)
 
     def reaches(self, source: Continuation) -> bool:
         """Return whether this copy has all entries of a source whose first hash it covers, or has superseded them since."""
