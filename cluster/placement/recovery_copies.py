@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
-from cluster.placement.surveys import ArchivedHistory, Survey
+from cluster.placement.surveys import ArchivedHistory, PlannedRanges, Survey
 
 
 def displacing_survivors(
@@ -22,14 +21,13 @@ def displacing_survivors(
     found = {each.shard for each in survivors if each.rebuilt} | {each.shard for each in complete}
     found |= {each.shard for survey in surveys for each in survey.other_copies}
     by_start = {each.start: each.shard for each in survivors if each.end}
-    ranged = sorted([each for each in plan.shards if each.end], key=lambda each: each.start)
-    starts, ends = [each.start for each in ranged], [each.end for each in ranged]
+    planned = PlannedRanges(plan.shards)
     known = {each.shard: each.start for survey in surveys for each in survey.starts}
     held = [each for survey in surveys for each in (*survey.replicas, *survey.other_copies) if each.shard in known]
     copies = {(each.shard, known[each.shard], each.end) for each in held}
     copies |= {(each.shard, each.start, each.end) for each in complete}
     for shard, start, end in copies:
-        for each in ranged[bisect_right(ends, start) : bisect_left(starts, end)]:
+        for each in planned.overlapping(start, end):
             # A range that is split off again comes from the survivor whose log begins at `log_start`.
             if each.origin in (Origin.SURVIVOR, Origin.PARENT) and (source := by_start[each.log_start]) != shard:
                 found.add(source)

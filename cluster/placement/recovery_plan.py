@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
@@ -17,6 +17,7 @@ from cluster.placement.surveys import (
     Extent,
     HistoryGap,
     LoggedSplit,
+    PlannedRanges,
     Recency,
     ShardStart,
     recency_at,
@@ -277,29 +278,26 @@ class RecoveryPlan:
         if late := set(self.superseded).difference(agreed.superseded):
             node, shard = min(late)
             raise NothingSurvives(f"{node} responded late, and may have more of shard {shard} than was recovered", shards=shard)
-        by_id = {each.shard: each for each in agreed.shards}
-        ranged = sorted([each for each in agreed.shards if each.end], key=lambda each: each.start)
-        starts, ends = [each.start for each in ranged], [each.end for each in ranged]
+        confirmed = PlannedRanges(agreed.shards)
         for each in self.shards:
-            overlapping = ranged[bisect_right(ends, each.start) : bisect_left(starts, each.end)]
-            same = [by_id[each.shard]] if each.shard in by_id else []
-            if any(each.keeps_less_than(told) for told in same + overlapping):
+            matching = confirmed.matching(each.shard, each.start, each.end)
+            if any(each.keeps_less_than(told) for told in matching):
                 raise NothingSurvives(
                     f"less data of shard {each.shard} survives than when the plan was made", shards=each.shard
                 )
-            if unnamed := set(each.forfeited).difference(*[told.forfeited for told in same + overlapping]):
+            if unnamed := set(each.forfeited).difference(*[told.forfeited for told in matching]):
                 what = f"{min(unnamed)} has more entries of shard {each.shard} than the plan keeps"
                 raise NothingSurvives(
                     f"{what}, and the confirmed plan did not include deleting that node's copy", shards=each.shard
                 )
-            if any(each.deletes_history_of(told) for told in same + overlapping):
+            if any(each.deletes_history_of(told) for told in matching):
                 what = f"shard {each.shard} must now be loaded from the {each.origin}"
                 raise NothingSurvives(
                     f"{what}, and the confirmed plan did not include deleting its command history", shards=each.shard
                 )
-            if not same and not (overlapping and overlapping[0].start <= each.start):
+            if not any(told.shard == each.shard or told.start <= each.start for told in matching):
                 raise StaleConfiguration(f"shard {each.shard} has also lost its majority, but was not in the plan")
-            if losses := each.other_losses.difference(*[told.other_losses for told in same + overlapping]):
+            if losses := each.other_losses.difference(*[told.other_losses for told in matching]):
                 what = f"shard {each.shard} may now lose {' and '.join(sorted(losses))}"
                 raise NothingSurvives(f"{what}, which the confirmed plan did not include", shards=each.shard)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Generic, Protocol, TypeVar
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 
@@ -260,11 +261,23 @@ class StoredCopy:
         return after < last and (after < own_after or own_last < last)
 
 
-class Continuations:
-    """The copies from which a recovery plan continues its shards, indexed by shard and by hash range."""
+class _HasRange(Protocol):
+    @property
+    def shard(self) -> ShardId: ...
+    @property
+    def start(self) -> int: ...
+    @property
+    def end(self) -> int: ...
 
-    def __init__(self, continuations: Iterable[Continuation]) -> None:
-        self._by_id = {each.shard: each for each in continuations}
+
+Planned = TypeVar("Planned", bound=_HasRange)
+
+
+class PlannedRanges(Generic[Planned]):
+    """The items of a recovery plan, indexed by shard and by hash range. An item whose `end` is 0 has no range."""
+
+    def __init__(self, items: Iterable[Planned]) -> None:
+        self._by_id = {each.shard: each for each in items}
         self._ranged = sorted([each for each in self._by_id.values() if each.end], key=lambda each: each.start)
         self._starts, self._ends = [each.start for each in self._ranged], [each.end for each in self._ranged]
 
@@ -272,14 +285,21 @@ class Continuations:
         """Return whether the plan has this shard, or a part of this hash range."""
         return shard in self._by_id or bool(self.overlapping(start, end))
 
-    def overlapping(self, start: int, end: int) -> list[Continuation]:
+    def overlapping(self, start: int, end: int) -> list[Planned]:
         return self._ranged[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
+
+    def matching(self, shard: ShardId, start: int, end: int) -> list[Planned]:
+        """Return the items for this shard and for the parts of this hash range."""
+        own, overlapping = self._by_id.get(shard), self.overlapping(start, end)
+        return overlapping if own is None or own in overlapping else [own, *overlapping]
+
+
+class Continuations(PlannedRanges[Continuation]):
+    """The copies from which a recovery plan continues its shards."""
 
     def replacing(self, copy: StoredCopy) -> list[Continuation]:
         """Return the sources for a copy's shard and for the parts of its hash range."""
-        own = self._by_id.get(copy.replica.shard)
-        overlapping = self.overlapping(copy.start, copy.replica.end)
-        return overlapping if own is None or own in overlapping else [own, *overlapping]
+        return self.matching(copy.replica.shard, copy.start, copy.replica.end)
 
     def losing(self, copy: StoredCopy) -> Iterator[Continuation]:
         """Yield the sources that lack entries or history that a copy has, and do not name its node as forfeited."""
