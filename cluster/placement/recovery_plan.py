@@ -20,6 +20,7 @@ from cluster.placement.surveys import (
     PlannedRanges,
     Recency,
     ShardStart,
+    line_at,
     recency_at,
 )
 from cluster.raft.configuration import MEMBERS_MAX
@@ -140,8 +141,13 @@ class ShardRecovery:
         line, index = self._log_end
         if self.origin not in (Origin.PARENT, Origin.RESERVE):
             return line, index
-        splits = self.splits if self.archived is None else self.splits + self.archived.splits
-        return line, min([index, *[each.index for each in splits if each.at <= self.start]])
+        splits = self.all_splits
+        return line_at(self.start, line, splits), min([index, *[each.index for each in splits if each.at <= self.start]])
+
+    @property
+    def all_splits(self) -> tuple[LoggedSplit, ...]:
+        """The source's unapplied splits, including those among the archived entries."""
+        return self.splits if self.archived is None else self.splits + self.archived.splits
 
     @property
     def keeps_unconfirmed(self) -> bool:
@@ -189,7 +195,15 @@ class ShardRecovery:
         is_same_log = self.reach[:2] == other.reach[:2]
         ends_in_older_term = is_same_log and self.extent.term < other.extent.term < UNKNOWN_TERM
         is_shorter = is_same_log and self.log_extent.index < other.log_extent.index
-        return self.recency < other.recency or self.reach < other.reach or ends_in_older_term or is_shorter
+        at = max(self.start, other.start)
+        is_behind = self._position_at(at) < other._position_at(at)
+        return self.recency < other.recency or self.reach < other.reach or ends_in_older_term or is_shorter or is_behind
+
+    def _position_at(self, at: int) -> tuple[int, LogIndex]:
+        """Return the timeline and index up to which the source has a hash, whichever shard's log it is in."""
+        leaving = [each for each in self.all_splits if each.at > self.log_start]  # not the split that began this log
+        line, _, index = recency_at(at, self.log_start, self.extent, leaving)
+        return line, index
 
     def deletes_history_of(self, other: ShardRecovery) -> bool:
         """Return whether this deletes command history on a survivor that another plan for the same hashes keeps."""
@@ -218,8 +232,7 @@ class ShardRecovery:
 
     def may_create(self, child: ShardRecovery) -> bool:
         """Return whether a split in this survivor's log moves the range of `child` to a new replica, which preserves it."""
-        splits = self.splits if self.archived is None else self.splits + self.archived.splits
-        return any(self.start < each.at <= child.start for each in splits)
+        return any(self.start < each.at <= child.start for each in self.all_splits)
 
     def warned(self, caution: str, *losses: str) -> ShardRecovery:
         """Return a copy with an additional warning, and the `other_losses` that it announces."""
@@ -290,6 +303,9 @@ class RecoveryPlan:
                 raise NothingSurvives(
                     f"{what}, and the confirmed plan did not include deleting that node's copy", shards=each.shard
                 )
+            if abandoned := set(each.abandoned).difference(*[told.abandoned for told in matching]):
+                what = f"shard {each.shard} would now lose the archived commands of shard {min(abandoned)}"
+                raise NothingSurvives(f"{what}, which the confirmed plan did not include", shards=each.shard)
             if any(each.deletes_history_of(told) for told in matching):
                 what = f"shard {each.shard} must now be loaded from the {each.origin}"
                 raise NothingSurvives(

@@ -136,8 +136,7 @@ class ArchiveSource:
 
     def _bases_of_ancestors(self, order: ShardRecovery) -> Iterator[str]:
         """Yield the unreadable bases that may have a newer copy of a range whose source ends before its split."""
-        splits = order.splits + (() if order.archived is None else order.archived.splits)
-        first = max([order.log_start, *[each.at for each in splits if each.at <= order.start]])
+        first = max([order.log_start, *[each.at for each in order.all_splits if each.at <= order.start]])
         if first < order.start:
             ancestors = {shard for shard, (start, _) in self._ranges.newest.items() if first <= start < order.start}
             yield from later_bases(self._catalog, ancestors - {SYSTEM_SHARD}, self._with_stale_end(order).kept)
