@@ -23,7 +23,7 @@ from cluster.placement.recovery_sources import (
     skips_terms,
     warned_of_corrupt_log,
 )
-from cluster.placement.surveys import Continuations, StoredCopy
+from cluster.placement.surveys import Continuations, StoredCopy, recency_at
 
 
 class _Copy(NamedTuple):
@@ -54,11 +54,12 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
                 by_id[each.shard] = forfeiting_history(by_id[each.shard], stored.node)
         for each in continuations.replacing(stored):
             by_id[each.shard] = _naming_later_entries(by_id[each.shard], stored)
+            by_id[each.shard] = _naming_replaced_entries(by_id[each.shard], stored)
     for node, worse in sources.doubled:  # even if both seem intact, because corruption may be found after the plan
         order = by_id.get(worse.shard)
         if order is not None and node not in (order.source, *order.forfeited):
             by_id[order.shard] = forfeiting_second(order, node, worse)
-        elif order is not None and node == order.source and not all(each.creates for each in order.cessions):
+        elif order is not None and node == order.source and order.dropping:
             source = sources.replicas(order.shard)[node]
             if worse.end > source.end and not source.loaded:  # see `Reserves.preserve`
                 by_id[order.shard] = forfeiting_ceded(order)
@@ -103,6 +104,19 @@ def _naming_later_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRecove
     is_source = copy.node == order.source and replica.newness == (order.from_line, order.last_term, order.last_index)
     if log != order.extent and not is_source and copy.exceeds(replace(order.continuation, extent=log)):
         order = forfeiting(order, copy.node, replica)
+    return order
+
+
+def _naming_replaced_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRecovery:
+    """Return `order` with a warning if a later leader may have replaced its unconfirmed entries with those of a copy.
+
+    A comparison of extents misses this if the copy's log has forked since the range left it, which hides the range's last term.
+    """
+    replica = copy.replica
+    line, _, index = recency_at(max(copy.start, order.start), copy.start, replica.extent, replica.splits)
+    has_forked = copy.start == order.log_start and line == order.from_line < replica.line
+    if has_forked and order.archived is None and order.commit_index < index:
+        return forfeiting(order, copy.node, replica)
     return order
 
 

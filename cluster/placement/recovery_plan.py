@@ -230,6 +230,12 @@ class ShardRecovery:
         """Whether the source node must first be loaded with state or entries."""
         return self.archived is not None or self.origin in (Origin.RESERVE, Origin.NOTHING)
 
+    @property
+    def dropping(self) -> tuple[Cession, ...]:
+        """The cessions whose documents the source may delete. An unapplied cession of an earlier recovery takes effect first."""
+        line = self.from_line
+        return tuple([each for each in self.cessions if not each.creates or line_at(each.at, line, self.splits) < line])
+
     def may_create(self, child: ShardRecovery) -> bool:
         """Return whether a split in this survivor's log moves the range of `child` to a new replica, which preserves it."""
         return any(self.start < each.at <= child.start for each in self.all_splits)

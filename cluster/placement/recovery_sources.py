@@ -497,7 +497,7 @@ def forfeiting_second(order: ShardRecovery, node: NodeId, worse: SurvivingReplic
 
 def forfeiting_ceded(order: ShardRecovery) -> ShardRecovery:
     """Return `order` with a warning that its source deletes the ranges that it cedes without keeping a reserve of them."""
-    children = " and ".join(f"shard {each.child}" for each in order.cessions if not each.creates)
+    children = " and ".join(f"shard {each.child}" for each in order.dropping)
     return _giving_up(
         order, order.source, f"documents of {children} from before the split, and can keep only its older reserve"
     )
