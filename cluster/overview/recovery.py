@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from cluster.archive.erased import ErasedName
 from cluster.archive.names import code_name
-from cluster.errors import ClusterError, InvalidRequest, StaleConfiguration
+from cluster.errors import Applied, ClusterError, InvalidRequest, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
@@ -102,6 +102,8 @@ class Recovery:
         """The nodes that responded and are not lost, by ID."""
         self._barring: set[str] = set()
         """The survivors on which this run has fenced the lost nodes."""
+        self._may_have_barred = False
+        """Whether a call to fence the lost nodes has failed with an unknown outcome."""
         self._begun: frozenset[ShardId] = frozenset()
         """The shards in this run's earlier plans. The run is complete only when all of them serve, even those not in `only`."""
         self._source: ArchiveSource | None = None
@@ -291,9 +293,12 @@ class Recovery:
         try:
             return await self._run_rounds(agreed, reason)
         except (ClusterError, SafetyCopyFailed) as error:
-            if not (agreed.barred or self._barring):
+            if agreed.barred or self._barring:
+                state = "the recovery is partially complete, and the lost nodes can no longer rejoin"
+            elif self._may_have_barred:
+                state = "the recovery may have begun, in which case the lost nodes can no longer rejoin"
+            else:
                 raise
-            state = "the recovery is partially complete, and the lost nodes can no longer rejoin"
             raise RecoveryInterrupted(error.message, state, error.reason) from None
 
     async def _run_rounds(self, agreed: RecoveryPlan, reason: str) -> RecoveryPlan:
@@ -332,7 +337,11 @@ class Recovery:
         continuations = [continuation_fields(each) for each in plan.shards]
         ask = partial(ask_one, method="BarNodes", timeout_s=STEP_TIMEOUT_S, lost=lost, has_plan=True)
         for name, address in self._survivors.items():
-            await ask(address, continuations=continuations, line=plan.line)
+            try:
+                await ask(address, continuations=continuations, line=plan.line)
+            except ClusterError as error:
+                self._may_have_barred |= error.applied is not Applied.NO
+                raise
             if name not in self._barring:
                 self._on_step(f"{name} has fenced the lost nodes")
                 self._barring.add(name)
