@@ -196,14 +196,12 @@ class ShardRecovery:
         ends_in_older_term = is_same_log and self.extent.term < other.extent.term < UNKNOWN_TERM
         is_shorter = is_same_log and self.log_extent.index < other.log_extent.index
         at = max(self.start, other.start)
-        is_behind = self._position_at(at) < other._position_at(at)
+        is_behind = self._final_reach_at(at) < other._final_reach_at(at)
         return self.recency < other.recency or self.reach < other.reach or ends_in_older_term or is_shorter or is_behind
 
-    def _position_at(self, at: int) -> tuple[int, LogIndex]:
-        """Return the timeline and index up to which the source has a hash, whichever shard's log it is in."""
-        leaving = [each for each in self.all_splits if each.at > self.log_start]  # not the split that began this log
-        line, _, index = recency_at(at, self.log_start, self.extent, leaving)
-        return line, index
+    def _final_reach_at(self, at: int) -> Recency:
+        """Like `reach_at`, but the same before and after the archived entries are loaded."""
+        return recency_at(at, self.log_start, self.extent, [each for each in self.all_splits if each.at > self.log_start])
 
     def deletes_history_of(self, other: ShardRecovery) -> bool:
         """Return whether this deletes command history on a survivor that another plan for the same hashes keeps."""
@@ -232,7 +230,7 @@ class ShardRecovery:
 
     @property
     def dropping(self) -> tuple[Cession, ...]:
-        """The cessions whose documents the source may delete. An unapplied cession of an earlier recovery takes effect first."""
+        """The cessions whose documents the source may delete. An earlier, unapplied cession takes effect first."""
         line = self.from_line
         return tuple([each for each in self.cessions if not each.creates or line_at(each.at, line, self.splits) < line])
 
