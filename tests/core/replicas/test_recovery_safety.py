@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from chaos.sim.bare_admin import BareWay, run_command
-from cluster.errors import NothingSurvives, StorageFull
+from cluster.errors import NothingSurvives, OutcomeUnknown, StorageFull
 from cluster.overview.recovery import RecoveryInterrupted
 from cluster.overview.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
 from tests.core.recoveries import REASON, command, planned, recover, surveys
@@ -59,3 +59,18 @@ def test_a_loss_that_only_the_last_survey_shows_stops_the_recovery(monkeypatch) 
         run_command(work.carry_out(plan, REASON, lambda step: None), world.run)
     assert stopped.value.reason == NothingSurvives.reason
     assert not world.nodes["n1"].core.replicas[SHARD].serves
+
+
+def test_a_fence_whose_response_is_lost_counts_as_an_interruption(monkeypatch) -> None:
+    async def silent_after_fence(way, node, method, request):
+        response = await answer(way, node, method, request)
+        if method == "BarNodes":
+            raise OutcomeUnknown("no response in time")
+        return response
+
+    world, answer = without_majority(), BareWay._answer
+    monkeypatch.setattr(BareWay, "_answer", silent_after_fence)
+    with pytest.raises(RecoveryInterrupted) as stopped:
+        recover(world, *LOST)
+    assert "may have begun" in stopped.value.state
+    assert world.nodes["n1"].core.barred

@@ -274,11 +274,12 @@ def test_a_node_refuses_a_plan_that_keeps_less_than_it_has_unless_its_copy_is_fo
     has = Extent(0, survivor.log.term(survivor.log.last_index), survivor.log.last_index)
     less = replace(has, index=has.index - 1)
     lower, upper = Continuation(SHARD, 0, HALF, 0, has, ()), Continuation(2, HALF, HASH_SPACE, 0, has, ())
-    for plan in ([replace(lower, extent=less), upper], [lower, replace(upper, extent=less)]):
+    shorter, child = replace(upper, extent=less), replace(upper, log_start=HALF)
+    for plan in ([replace(lower, extent=less), upper], [lower, shorter], [lower, replace(child, extent=less)]):
         with pytest.raises(StaleConfiguration, match=f"n1 has entries of shard 1 up to {has.index}"):
             node.core.recovery.bar(LOST, plan)
     assert not node.core.barred
-    node.core.recovery.bar(LOST, [lower, replace(upper, extent=less, log_start=HALF)])
+    node.core.recovery.bar(LOST, [lower, child])
     node.core.recovery.bar(LOST, [replace(lower, extent=less, forfeited=("n1",))])
     assert node.core.barred == LOST
 

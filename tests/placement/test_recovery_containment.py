@@ -1,0 +1,95 @@
+"""Tests that a plan names every copy that its source is not proven to contain, however the sources are ranked."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.errors import NothingSurvives
+from cluster.placement.recovery import plan_recovery
+from cluster.placement.recovery_plan import Origin
+from cluster.placement.surveys import ArchivedHistory, Ceilings, LoggedSplit, ShardStart, Survey, SurvivingReplica
+from cluster.shardmap.hashing import HASH_SPACE
+
+MIDDLE, UPPER = HASH_SPACE // 2, 3 * HASH_SPACE // 4
+LOST = frozenset({"n4", "n5"})
+STARTS = (ShardStart(1, 0, True), ShardStart(2, MIDDLE, True))
+HOLDERS = {0: ("n1", "n2"), 1: ("n1", "n4", "n5"), 2: ("n2", "n4", "n5")}
+RESERVE = {"detached": True, "stopped": True, "reserve": True}
+CEDING = {"line": 7, "last_term": 1_000_003, "splits": (LoggedSplit(MIDDLE, 35, 0),)}
+"""A parent that was recovered after entry 35, and has yet to cede the child's range."""
+
+
+def replica(shard, last, **fields):
+    found = SurvivingReplica(shard, 2, 2, last, last, HOLDERS[shard], (), 9, "", 0, HASH_SPACE if shard else 0)
+    return replace(found, **fields)
+
+
+def plan(on_n1, on_n2, *, second_on_n1=(), starts=STARTS):
+    nobody, system = frozenset(), replica(0, 5)
+    n1, n2 = (
+        Survey(node, nobody, nobody, LOST, (system, *copies), 1, HOLDERS, nobody, 0, starts, Ceilings(9, 2, 1))
+        for node, copies in (("n1", on_n1), ("n2", on_n2))
+    )
+    return plan_recovery([replace(n1, other_copies=tuple(second_on_n1)), n2], LOST)
+
+
+@pytest.mark.parametrize(
+    ("parent", "is_named"),
+    [
+        (replica(1, 41), True),
+        (replica(1, 41, commit_index=0), True),
+        (replica(1, 39, last_term=3), True),
+        (replica(1, 60, last_term=3, splits=(LoggedSplit(MIDDLE, 50),)), True),
+        (replica(1, 40), False),
+        (replica(1, 60, last_term=1, commit_index=30), False),
+        (replica(1, 60, last_term=3, splits=(LoggedSplit(MIDDLE, 40),)), False),
+    ],
+)
+def test_a_parent_is_named_if_it_has_more_of_the_range_than_a_child(parent, is_named):
+    child = plan([parent], [replica(2, 40, loaded=True)]).shards[-1]
+    assert child.forfeited == (("n1",) if is_named else ())
+
+
+@pytest.mark.parametrize(("committed", "forfeited"), [(30, ("n1",)), (35, ())])
+def test_a_recovered_parent_is_named_if_unconfirmed_entries_outrank_it(committed, forfeited):
+    child = plan([replica(1, 37, **CEDING)], [replica(1, 50, commit_index=committed, **RESERVE)]).shards[-1]
+    assert (child.source, child.forfeited) == ("n2", forfeited)
+
+
+def test_a_source_is_named_if_an_earlier_cession_deletes_a_range_that_it_cannot_set_aside():
+    starts = (*STARTS, ShardStart(3, UPPER, True))
+    parent, wider = replica(1, 37, end=UPPER, **CEDING), replica(1, 20, **RESERVE)
+    order = plan([parent], [], second_on_n1=[wider], starts=starts).shards[0]
+    assert "documents of shard 2" in order.caution
+    assert order.forfeited == ("n1",)
+
+
+def test_a_range_that_is_yet_to_be_ceded_is_kept_in_its_earlier_timeline():
+    child = plan([replica(1, 37, **CEDING)], []).shards[-1]
+    assert (child.origin, child.kept) == (Origin.PARENT, (0, 35))
+
+
+def test_a_round_may_not_fall_back_from_the_archive_to_a_range_that_is_yet_to_be_ceded():
+    later = plan([replica(1, 37, **CEDING)], [])
+    parent, child = later.shards
+    history = ArchivedHistory(1, 0, HASH_SPACE, 0, 1, 2, 60, 0, complete=True)
+    confirmed = replace(later, shards=(parent, replace(child, origin=Origin.ARCHIVE, archived=history, splits=())))
+    later.check_within(later)
+    with pytest.raises(NothingSurvives, match="less data of shard 2"):
+        later.check_within(confirmed)
+
+
+def test_a_round_may_not_abandon_further_archived_commands():
+    confirmed = plan([replica(1, 40)], [])
+    later = replace(confirmed, shards=tuple(each.abandoning(9, "lost") for each in confirmed.shards))
+    later.check_within(later)
+    with pytest.raises(NothingSurvives, match="archived commands of shard 9"):
+        later.check_within(confirmed)
+
+
+@pytest.mark.parametrize("fault", [{"unwell": "corrupt"}, {"damaged_through": 45}])
+def test_a_parent_whose_cession_may_be_unreadable_has_not_taken_over_its_child(fault):
+    child, source = replica(2, 60, voters=("n2",)), replica(1, 40, line=7, end=MIDDLE)
+    with pytest.raises(NothingSurvives, match="shard 1 has had the range of shard 2"):
+        plan([source], [child, replica(1, 37, line=7, **RESERVE)])
+    assert [each.shard for each in plan([source], [child, replica(1, 37, line=7, **RESERVE, **fault)]).shards] == [1]
