@@ -779,6 +779,11 @@ def child_compared_by_index(patch: Patch) -> None:
     before = patch.set(StoredCopy, "exceeds", exceeds)
 
 
+@mutant("a loaded child hides its parent's newer replica", _in("late-parent-beside-loaded-child"), checker="losses")
+def child_contains_every_ancestor(patch: Patch) -> None:
+    patch.set(StoredCopy, "_is_ahead_of_descendant", lambda *_: False)
+
+
 @mutant("`--shard` leaves out a child whose range the named shard cedes", _in("named-parent"), checker="losses")
 def ceded_child_left_out(patch: Patch) -> None:
     def planned(work: recovery.Recovery, *arguments: Any) -> Any:
