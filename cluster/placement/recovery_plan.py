@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
@@ -17,8 +17,10 @@ from cluster.placement.surveys import (
     Extent,
     HistoryGap,
     LoggedSplit,
+    PlannedRanges,
     Recency,
     ShardStart,
+    line_at,
     recency_at,
 )
 from cluster.raft.configuration import MEMBERS_MAX
@@ -139,8 +141,13 @@ class ShardRecovery:
         line, index = self._log_end
         if self.origin not in (Origin.PARENT, Origin.RESERVE):
             return line, index
-        splits = self.splits if self.archived is None else self.splits + self.archived.splits
-        return line, min([index, *[each.index for each in splits if each.at <= self.start]])
+        splits = self.all_splits
+        return line_at(self.start, line, splits), min([index, *[each.index for each in splits if each.at <= self.start]])
+
+    @property
+    def all_splits(self) -> tuple[LoggedSplit, ...]:
+        """The source's unapplied splits, including those among the archived entries."""
+        return self.splits if self.archived is None else self.splits + self.archived.splits
 
     @property
     def keeps_unconfirmed(self) -> bool:
@@ -188,7 +195,13 @@ class ShardRecovery:
         is_same_log = self.reach[:2] == other.reach[:2]
         ends_in_older_term = is_same_log and self.extent.term < other.extent.term < UNKNOWN_TERM
         is_shorter = is_same_log and self.log_extent.index < other.log_extent.index
-        return self.recency < other.recency or self.reach < other.reach or ends_in_older_term or is_shorter
+        at = max(self.start, other.start)
+        is_behind = self._final_reach_at(at) < other._final_reach_at(at)
+        return self.recency < other.recency or self.reach < other.reach or ends_in_older_term or is_shorter or is_behind
+
+    def _final_reach_at(self, at: int) -> Recency:
+        """Like `reach_at`, but the same before and after the archived entries are loaded."""
+        return recency_at(at, self.log_start, self.extent, [each for each in self.all_splits if each.at > self.log_start])
 
     def deletes_history_of(self, other: ShardRecovery) -> bool:
         """Return whether this deletes command history on a survivor that another plan for the same hashes keeps."""
@@ -215,10 +228,15 @@ class ShardRecovery:
         """Whether the source node must first be loaded with state or entries."""
         return self.archived is not None or self.origin in (Origin.RESERVE, Origin.NOTHING)
 
+    @property
+    def dropping(self) -> tuple[Cession, ...]:
+        """The cessions whose documents the source may delete. An earlier, unapplied cession takes effect first."""
+        line = self.from_line
+        return tuple([each for each in self.cessions if not each.creates or line_at(each.at, line, self.splits) < line])
+
     def may_create(self, child: ShardRecovery) -> bool:
         """Return whether a split in this survivor's log moves the range of `child` to a new replica, which preserves it."""
-        splits = self.splits if self.archived is None else self.splits + self.archived.splits
-        return any(self.start < each.at <= child.start for each in splits)
+        return any(self.start < each.at <= child.start for each in self.all_splits)
 
     def warned(self, caution: str, *losses: str) -> ShardRecovery:
         """Return a copy with an additional warning, and the `other_losses` that it announces."""
@@ -277,29 +295,29 @@ class RecoveryPlan:
         if late := set(self.superseded).difference(agreed.superseded):
             node, shard = min(late)
             raise NothingSurvives(f"{node} responded late, and may have more of shard {shard} than was recovered", shards=shard)
-        by_id = {each.shard: each for each in agreed.shards}
-        ranged = sorted([each for each in agreed.shards if each.end], key=lambda each: each.start)
-        starts, ends = [each.start for each in ranged], [each.end for each in ranged]
+        confirmed = PlannedRanges(agreed.shards)
         for each in self.shards:
-            overlapping = ranged[bisect_right(ends, each.start) : bisect_left(starts, each.end)]
-            same = [by_id[each.shard]] if each.shard in by_id else []
-            if any(each.keeps_less_than(told) for told in same + overlapping):
+            matching = confirmed.matching(each.shard, each.start, each.end)
+            if any(each.keeps_less_than(told) for told in matching):
                 raise NothingSurvives(
                     f"less data of shard {each.shard} survives than when the plan was made", shards=each.shard
                 )
-            if unnamed := set(each.forfeited).difference(*[told.forfeited for told in same + overlapping]):
+            if unnamed := set(each.forfeited).difference(*[told.forfeited for told in matching]):
                 what = f"{min(unnamed)} has more entries of shard {each.shard} than the plan keeps"
                 raise NothingSurvives(
                     f"{what}, and the confirmed plan did not include deleting that node's copy", shards=each.shard
                 )
-            if any(each.deletes_history_of(told) for told in same + overlapping):
+            if abandoned := set(each.abandoned).difference(*[told.abandoned for told in matching]):
+                what = f"shard {each.shard} would now lose the archived commands of shard {min(abandoned)}"
+                raise NothingSurvives(f"{what}, which the confirmed plan did not include", shards=each.shard)
+            if any(each.deletes_history_of(told) for told in matching):
                 what = f"shard {each.shard} must now be loaded from the {each.origin}"
                 raise NothingSurvives(
                     f"{what}, and the confirmed plan did not include deleting its command history", shards=each.shard
                 )
-            if not same and not (overlapping and overlapping[0].start <= each.start):
+            if not any(told.shard == each.shard or told.start <= each.start for told in matching):
                 raise StaleConfiguration(f"shard {each.shard} has also lost its majority, but was not in the plan")
-            if losses := each.other_losses.difference(*[told.other_losses for told in same + overlapping]):
+            if losses := each.other_losses.difference(*[told.other_losses for told in matching]):
                 what = f"shard {each.shard} may now lose {' and '.join(sorted(losses))}"
                 raise NothingSurvives(f"{what}, which the confirmed plan did not include", shards=each.shard)
 

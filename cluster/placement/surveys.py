@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Generic, Protocol, TypeVar
 
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 
@@ -20,8 +21,9 @@ NO_GAP: HistoryGap = NOWHERE, NOWHERE
 Recency = tuple[int, int, LogIndex]
 """A sort key for sources of one hash in the logs of different shards: by timeline, the shard's first hash, and last index.
 
-Parent and child use the same indexes after a split. However, a child has everything that its parent ever had for its hashes,
-and it starts at a higher hash.
+Parent and child use the same indexes after a split. However, a child that the split created has everything that its parent ever
+had for its hashes, and it starts at a higher hash. A child that a recovery loaded may have less, so a higher first hash ranks
+sources, but does not prove that one contains another (`StoredCopy.exceeds`).
 """
 
 
@@ -172,6 +174,11 @@ class SurvivingReplica:
         return Extent(self.line, self.last_term, max(self.last_index, self.saved))
 
     @property
+    def committed(self) -> LogIndex:
+        """The highest index that it knows to be committed."""
+        return max(self.commit_index, self.applied, self.saved)
+
+    @property
     def is_corrupt(self) -> bool:
         """Whether no recovery can continue from it, even after a restart."""
         return bool(self.unwell) and not (self.halted_at or self.needs_restart)
@@ -183,8 +190,7 @@ class SurvivingReplica:
 
     def has_more_than(self, other: Extent) -> bool:
         """Return whether its log or checkpoints may include a committed entry that another copy does not have."""
-        committed = max(self.commit_index, self.applied, self.saved)
-        return self.newness > (other.line, other.term, other.index) or (self.line, committed) > (other.line, other.index)
+        return self.newness > (other.line, other.term, other.index) or (self.line, self.committed) > (other.line, other.index)
 
     def may_have_run(self, isolation: UnsafeIsolation) -> bool:
         """Return whether it may have run a command that was isolated in its timeline.
@@ -216,12 +222,24 @@ class StoredCopy:
         at = max(self.start, source.start)
         own = recency_at(at, self.start, replica.extent, replica.splits)
         kept = recency_at(at, source.log_start, source.extent, source.splits)
+        if self.start < source.log_start and own[0] == kept[0]:
+            return self._is_ahead_of_descendant(at, own[2], source.extent.term, kept[2])
         if self.start > source.log_start:
             is_same_log = replica.loaded  # it may have come from that ancestor
         else:
             has_left = (own[0], kept[0]) != (replica.line, line)  # a log has forked since the range left it
             is_same_log = (replica.shard == source.shard or self.start == source.log_start) and not has_left
         return replica.has_more_than(source.extent) if is_same_log else own > kept
+
+    def _is_ahead_of_descendant(self, at: int, own_index: LogIndex, term: Term, index: LogIndex) -> bool:
+        """Return whether this copy, which has a hash up to `own_index`, may have more than a descendant in the same timeline.
+
+        A child continues the terms and indexes of its parent, so its last entry shows how much of the parent's log it includes.
+        """
+        replica = self.replica
+        if own_index > index:
+            return replica.last_term >= term or replica.committed > index
+        return replica.last_term > term and not any(each.at <= at for each in replica.splits)
 
     def reaches(self, source: Continuation) -> bool:
         """Return whether this copy has all entries of a source whose first hash it covers, or has superseded them since."""
@@ -243,11 +261,23 @@ class StoredCopy:
         return after < last and (after < own_after or own_last < last)
 
 
-class Continuations:
-    """The copies from which a recovery plan continues its shards, indexed by shard and by hash range."""
+class _HasRange(Protocol):
+    @property
+    def shard(self) -> ShardId: ...
+    @property
+    def start(self) -> int: ...
+    @property
+    def end(self) -> int: ...
 
-    def __init__(self, continuations: Iterable[Continuation]) -> None:
-        self._by_id = {each.shard: each for each in continuations}
+
+Planned = TypeVar("Planned", bound=_HasRange)
+
+
+class PlannedRanges(Generic[Planned]):
+    """The items of a recovery plan, indexed by shard and by hash range. An item whose `end` is 0 has no range."""
+
+    def __init__(self, items: Iterable[Planned]) -> None:
+        self._by_id = {each.shard: each for each in items}
         self._ranged = sorted([each for each in self._by_id.values() if each.end], key=lambda each: each.start)
         self._starts, self._ends = [each.start for each in self._ranged], [each.end for each in self._ranged]
 
@@ -255,14 +285,21 @@ class Continuations:
         """Return whether the plan has this shard, or a part of this hash range."""
         return shard in self._by_id or bool(self.overlapping(start, end))
 
-    def overlapping(self, start: int, end: int) -> list[Continuation]:
+    def overlapping(self, start: int, end: int) -> list[Planned]:
         return self._ranged[bisect_right(self._ends, start) : bisect_left(self._starts, end)]
+
+    def matching(self, shard: ShardId, start: int, end: int) -> list[Planned]:
+        """Return the items for this shard and for the parts of this hash range."""
+        own, overlapping = self._by_id.get(shard), self.overlapping(start, end)
+        return overlapping if own is None or own in overlapping else [own, *overlapping]
+
+
+class Continuations(PlannedRanges[Continuation]):
+    """The copies from which a recovery plan continues its shards."""
 
     def replacing(self, copy: StoredCopy) -> list[Continuation]:
         """Return the sources for a copy's shard and for the parts of its hash range."""
-        own = self._by_id.get(copy.replica.shard)
-        overlapping = self.overlapping(copy.start, copy.replica.end)
-        return overlapping if own is None or own in overlapping else [own, *overlapping]
+        return self.matching(copy.replica.shard, copy.start, copy.replica.end)
 
     def losing(self, copy: StoredCopy) -> Iterator[Continuation]:
         """Yield the sources that lack entries or history that a copy has, and do not name its node as forfeited."""
