@@ -1,7 +1,9 @@
-"""Episodes in which a recovery fails to keep or to stop a replica that it replaces. `episodes.py` registers them."""
+"""Episodes in which a node fails to keep or to stop a replica that was replaced. `episodes.py` registers them."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
@@ -9,15 +11,113 @@ from chaos.sim.disasters.plan_episodes import replace_by_newcomers
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import damage_entry, damage_value, restart_after, save_one_record_ahead
 from chaos.sim.disasters.traffic import KEYS, SPACE
+from cluster.core.node_core import NodeCore
+from cluster.errors import ClusterError
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
+from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Family
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
+    from cluster.shard.replica import ShardReplica
 
-N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
+N1, N2, N3, N4, N5 = (NodeId(f"n{number}") for number in range(1, 6))
 FIRST = ShardId(1)
+MIDDLE = HASH_SPACE // 2
+
+
+async def interrupt_recovery(stage: Stage, name: NodeId, is_due: Callable[[ShardReplica], bool], *lost: NodeId) -> None:
+    """Run a recovery until a node's replica of the first shard meets a condition."""
+    command, replicas = stage.world.loop.begin(stage.try_recovery(*lost)), stage.world.nodes[name].core.replicas
+    await until(lambda: command.done() or (FIRST in replicas and is_due(replicas[FIRST])), 0.0005)
+    command.cancel()
+
+
+async def check_outlasts_notice(stage: Stage, name: NodeId, *, as_reserve: bool = False) -> None:
+    """Check that a restarting node keeps its copy of the first shard. `as_reserve`: a running replica is not that copy."""
+    node = stage.world.nodes[name]
+    await until(lambda: node.up)
+    for _ in range(4):
+        await stage.housekeep()
+    if FIRST not in node.core.recovery.reserved and (as_reserve or FIRST not in node.core.replicas):
+        raise Violation("losses", f"{name} has erased a copy of shard {FIRST} that may be the only intact one")
+
+
+async def replaced_voter_meets_corrupt_voter(stage: Stage) -> None:
+    """N1 is replaced while it is down. It restarts when the only other survivor has a corrupt document."""
+    await _replace_stopped_voter(stage)
+    stage.destroy(N2, N3)
+    stage.corrupt(FIRST, N4)
+    await stage.housekeep()
+    stage.world.nodes[N1].restart()
+    await check_outlasts_notice(stage, N1)
+
+
+async def replaced_voter_meets_lone_voter(stage: Stage) -> None:
+    """Like `replaced_voter_meets_corrupt_voter`, but the survivor was the leader, and finds its corruption only later."""
+    await _replace_stopped_voter(stage)
+    await stage.elect(FIRST, N4)
+    stage.destroy(N2, N3)
+    stage.world.nodes[N1].restart()
+    await check_outlasts_notice(stage, N1)
+    stage.corrupt(FIRST, N4)
+
+
+async def replaced_parent_of_lost_child(stage: Stage) -> None:
+    """N1 is replaced while it is down, and misses a split. It restarts when the child is lost and the parent has a quorum."""
+    await _replace_stopped_voter(stage)
+    await _lose_child(stage)
+    stage.world.nodes[N1].restart()
+    await check_outlasts_notice(stage, N1)
+
+
+async def lost_log_of_lost_child(stage: Stage) -> None:
+    """Like `replaced_parent_of_lost_child`, but N1 has lost its log, so the parent gives it a new replica."""
+    await _fill_first(stage, N2)
+    await stage.housekeep()  # N1 has synced all commands
+    stage.partition(N1)
+    stage.lose_log(FIRST, N1)
+    await stage.housekeep()
+    await _lose_child(stage)
+    await until(lambda: FIRST in stage.world.nodes[N1].core.replicas)
+    await check_outlasts_notice(stage, N1, as_reserve=True)
+
+
+async def _fill_first(stage: Stage, leader: NodeId) -> None:
+    for shard in (SYSTEM_SHARD, FIRST):
+        await stage.elect(shard, leader)
+    await stage.write()
+
+
+async def _replace_stopped_voter(stage: Stage) -> None:
+    """Move the first shard from N1 to N4 without N1's knowledge, and leave N1 down."""
+    await _fill_first(stage, N2)
+    await stage.housekeep()  # N1 has synced all commands
+    stage.partition(N1)
+    await stage.move(FIRST, N1, N4)
+    await stage.housekeep()
+    stage.world.nodes[N1].kill(1.0)
+
+
+async def _lose_child(stage: Stage) -> None:
+    """Split the first shard, make N5 the only node of the child, and destroy that node."""
+    child = await stage.split(FIRST, MIDDLE)
+    await stage.move(child, N3, N5)
+    await stage.elect(child, N5)
+    await stage.demote_followers(child)
+
+    def shrink(core: NodeCore, now_ms: float) -> None:
+        replica = core.replicas[child]
+        with suppress(ClusterError):
+            core.changes.change(child, replica.raft.configured_index, (replica.replica,), (), (), now_ms)
+
+    node = stage.world.nodes[N5]
+    while node.core.replicas[child].raft.committed_configuration.learners:
+        node.ask(shrink)
+        await stage.housekeep()
+    await stage.housekeep()  # the other nodes have erased the child
+    stage.destroy(N5)
 
 
 async def survivor_beside_loaded_base(stage: Stage) -> None:
@@ -39,9 +139,7 @@ async def survivor_beside_loaded_base(stage: Stage) -> None:
 async def unknown_node_meets_loaded_base(stage: Stage) -> None:
     """A base replaces the corrupt survivor, and the recovery is interrupted. Then a voter that it did not know returns."""
     world = stage.world
-    for shard in (SYSTEM_SHARD, FIRST):
-        await stage.elect(shard, N3)
-    await stage.write()
+    await _fill_first(stage, N3)
     await stage.complete_archive()
     await stage.ship()
     stage.stall_uploads(*world.names)
@@ -65,9 +163,7 @@ async def unknown_node_meets_loaded_base(stage: Stage) -> None:
 
 async def _fall_behind_gap(stage: Stage) -> None:
     """Destroy N2 and N3. The logs of N1 and of the learner N4 end before a gap in the archive. A base follows the gap."""
-    for shard in (SYSTEM_SHARD, FIRST):
-        await stage.elect(shard, N3)
-    await stage.write()
+    await _fill_first(stage, N3)
     await stage.complete_archive()
     stage.world.nodes[N3].core.changes.has_files = lambda *_: False  # keeps N4 a learner
     move = stage.world.loop.begin(stage.move(FIRST, N2, N4))

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.plan_episodes import replace_by_newcomers
+from chaos.sim.disasters.removal_episodes import check_outlasts_notice, interrupt_recovery
 from chaos.sim.disasters.strikes import until
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 
@@ -21,6 +22,26 @@ ROUNDS = 15
 
 async def unknown_node_with_earlier_fence(stage: Stage) -> None:
     """Like `unknown_node_returns`, but the node has taken part in a recovery while the survivor was partitioned."""
+    await _check_keeps(stage, await _miss_fencing_node(stage))
+
+
+async def unknown_node_without_metadata(stage: Stage) -> None:
+    """Like `unknown_node_with_earlier_fence`, but the node gets a new replica before it learns of the recovery."""
+    name = await _miss_fencing_node(stage)
+    node = stage.world.nodes[name]
+    stage.partition(name)
+    stage.world.story.leaving.add(name)
+    node.restart()
+    await until(lambda: node.up)
+    stage.ignore_metadata(name)
+    stage.end_partitions()
+    await stage.add_voter(FIRST, name)
+    await check_outlasts_notice(stage, name, as_reserve=True)
+    stage.destroy(name)
+
+
+async def _miss_fencing_node(stage: Stage) -> NodeId:
+    """Recover without a stopped node that N1 does not know and that has fenced another. Return its name."""
     world = stage.world
     for shard in (SYSTEM_SHARD, FIRST):
         await stage.elect(shard, N2)
@@ -39,7 +60,7 @@ async def unknown_node_with_earlier_fence(stage: Stage) -> None:
     world.nodes[name].kill(1.0)
     stage.destroy(N2, N3)
     await stage.try_recovery(N2, N3)
-    await _check_keeps(stage, name)
+    return name
 
 
 async def unknown_node_with_lost_logs(stage: Stage) -> None:
@@ -78,39 +99,13 @@ async def _check_keeps(stage: Stage, name: NodeId) -> None:
 
 async def loaded_base_meets_corrupt_voter(stage: Stage) -> None:
     """A base replaces a reserve beside a corrupt voter. After an interruption, the node restarts and the archive is lost."""
-    world, node = stage.world, stage.world.nodes[N1]
-    await stage.elect(FIRST, N3)
-    await stage.demote_followers(FIRST)
-    await stage.write()
-    await stage.complete_archive()
-    stage.partition(N1)
-    await stage.write()
-    await stage.housekeep()  # N2 has the longest log
-    stage.ignore_invitations(N1, FIRST)
-    stage.ignore_history(N4)
-    stage.destroy(N3)
-    await stage.try_recovery(N3)
-    await until(lambda: FIRST in node.core.recovery.reserved)
-    stage.postpone_release(N1)
-    await stage.add_voter(FIRST, N4)
-    await stage.write()
-    await stage.ship()
-    await stage.housekeep()
-    stage.corrupt(FIRST, N4)
-    stage.destroy(N2)
-    command = world.loop.begin(stage.try_recovery(N2, N3))
-    replicas = node.core.replicas
-    await until(lambda: command.done() or (FIRST in replicas and replicas[FIRST].raft.configuration.loaded), 0.0005)
-    command.cancel()
+    await _keep_reserve_beside_corrupt_voter(stage, ships=True, extends=False)
+    await interrupt_recovery(stage, N1, lambda replica: replica.raft.configuration.loaded, N2, N3)
     await stage.housekeep()
     stage.restart(N1)
-    await until(lambda: node.up)
-    for _ in range(3):
-        await stage.housekeep()
-    world.stores.bucket.objects.clear()
-    world.archives.exchanged(emptied=True)
-    if FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
-        raise Violation("losses", f"{N1} has erased the only intact copy of shard {FIRST} at the notice of a corrupt voter")
+    await check_outlasts_notice(stage, N1)
+    stage.world.stores.bucket.objects.clear()
+    stage.world.archives.exchanged(emptied=True)
 
 
 async def revived_reserve_awaits_base(stage: Stage) -> None:
@@ -126,10 +121,11 @@ async def extended_reserve_meets_corrupt_voter(stage: Stage) -> None:
     await _crash_during_recovery(stage, lambda replica: replica.raft.last_index > last)
 
 
-async def _keep_reserve_beside_corrupt_voter(stage: Stage, *, ships: bool) -> None:
+async def _keep_reserve_beside_corrupt_voter(stage: Stage, *, ships: bool, extends: bool = True) -> None:
     """Recover on N2, and destroy it. N1 has a reserve, and the second voter N4 has a corrupt document and no history.
 
     ships: whether the new timeline reaches the archive.
+    extends: whether to wait until the archive has the entries that N1 has missed.
     """
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST)
@@ -138,38 +134,36 @@ async def _keep_reserve_beside_corrupt_voter(stage: Stage, *, ships: bool) -> No
     await stage.housekeep()
     stage.partition(N1)
     await stage.write()
-    await stage.ship()
+    if extends:
+        await stage.ship()
     await stage.housekeep()  # N2 has the longest log
-    stage.ignore_invitations(N1, FIRST)
-    stage.ignore_history(N4)
     if not ships:
         stage.stall_uploads(N2, N4)
-    stage.destroy(N3)
-    await stage.try_recovery(N3)
-    await until(lambda: FIRST in stage.world.nodes[N1].core.recovery.reserved)
-    stage.postpone_release(N1)
-    await stage.add_voter(FIRST, N4)
-    await stage.write()
-    await stage.ship()
-    await stage.housekeep()
-    stage.corrupt(FIRST, N4)
+    await _recover_beside_reserve(stage, N3, reserve=N1, corrupt=N4)
     stage.destroy(N2)
     stage.resume_uploads(N2, N4)
 
 
+async def _recover_beside_reserve(stage: Stage, *lost: NodeId, reserve: NodeId, corrupt: NodeId) -> None:
+    """Destroy and recover from `lost`. One node keeps a reserve, and another becomes a corrupt voter without history."""
+    stage.ignore_invitations(reserve, FIRST)
+    stage.ignore_history(corrupt)
+    stage.destroy(*lost)
+    await stage.try_recovery(*lost)
+    await until(lambda: FIRST in stage.world.nodes[reserve].core.recovery.reserved)
+    stage.postpone_release(reserve)
+    await stage.add_voter(FIRST, corrupt)
+    await stage.write()
+    await stage.ship()
+    await stage.housekeep()
+    stage.corrupt(FIRST, corrupt)
+
+
 async def _crash_during_recovery(stage: Stage, is_due: Callable[[ShardReplica], bool]) -> None:
     """Restart N1 once its revived reserve meets a condition, and check that the node keeps that copy."""
-    node = stage.world.nodes[N1]
-    command = stage.world.loop.begin(stage.try_recovery(N2, N3))
-    replicas = node.core.replicas
-    await until(lambda: command.done() or (FIRST in replicas and is_due(replicas[FIRST])), 0.0005)
-    command.cancel()
+    await interrupt_recovery(stage, N1, is_due, N2, N3)
     stage.restart(N1)
-    await until(lambda: node.up)
-    for _ in range(3):
-        await stage.housekeep()
-    if FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
-        raise Violation("losses", f"{N1} has erased the only intact copy of shard {FIRST} at the notice of a corrupt voter")
+    await check_outlasts_notice(stage, N1)
 
 
 async def revived_learner_meets_corrupt_voter(stage: Stage) -> None:
@@ -186,49 +180,8 @@ async def revived_learner_meets_corrupt_voter(stage: Stage) -> None:
     await until(lambda: (joined := node.core.replicas.get(FIRST)) is not None and joined.raft.last_index >= last)
     move.cancel()
     await stage.housekeep()  # N1 has received the configuration
-    stage.destroy(N2, N3)
-    stage.ignore_invitations(N4, FIRST)
-    stage.ignore_history(N5)
-    await stage.try_recovery(N2, N3)
-    await until(lambda: FIRST in node.core.recovery.reserved)
-    stage.postpone_release(N4)
-    await stage.add_voter(FIRST, N5)
-    await stage.write()
-    await stage.ship()
-    await stage.housekeep()
-    stage.corrupt(FIRST, N5)
+    await _recover_beside_reserve(stage, N2, N3, reserve=N4, corrupt=N5)
     stage.destroy(N1)
-    command = world.loop.begin(stage.try_recovery(N1, N2, N3))
-    replicas = node.core.replicas
-    await until(lambda: command.done() or FIRST in replicas, 0.0005)
-    command.cancel()
+    await interrupt_recovery(stage, N4, lambda replica: True, N1, N2, N3)
     stage.restart(N4)
-    await _check_outlasts_notice(stage, N4)
-
-
-async def replaced_voter_meets_corrupt_voter(stage: Stage) -> None:
-    """N1 is replaced while it is down. It restarts when the only other survivor has a corrupt document."""
-    world = stage.world
-    for shard in (SYSTEM_SHARD, FIRST):
-        await stage.elect(shard, N2)
-    await stage.write()
-    await stage.housekeep()  # N1 has synced all commands
-    stage.partition(N1)
-    await stage.move(FIRST, N1, N4)
-    await stage.housekeep()
-    world.nodes[N1].kill(1.0)
-    stage.destroy(N2, N3)
-    stage.corrupt(FIRST, N4)
-    await stage.housekeep()
-    world.nodes[N1].restart()
-    await _check_outlasts_notice(stage, N1)
-
-
-async def _check_outlasts_notice(stage: Stage, name: NodeId) -> None:
-    """Check that a restarting node keeps its copy of the first shard, which is the only intact one."""
-    node = stage.world.nodes[name]
-    await until(lambda: node.up)
-    for _ in range(3):
-        await stage.housekeep()
-    if FIRST not in node.core.replicas and FIRST not in node.core.recovery.reserved:
-        raise Violation("losses", f"{name} has erased the only intact copy of shard {FIRST} at the notice of a corrupt voter")
+    await check_outlasts_notice(stage, N4)
