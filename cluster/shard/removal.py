@@ -4,6 +4,9 @@ Removal: only a committed configuration proves it. Every ID up to the highest th
 member or can never become one again (Raft trap 12). The proof therefore never expires, and any replica may send it. The
 configuration of a replica that a recovery has loaded proves nothing, because no quorum has committed it.
 
+That proof does not show that the shard still has the replica's data. Only the leader that has just committed the removal
+vouches for that, by naming itself in the notice. After any other notice, the data stays on disk as a reserve.
+
 Lost log: the log is missing an entry that the replica acknowledged, so its disk has lost synced writes (traps 11 and 14). The
 replica cannot detect this alone. The leader knows what was acknowledged and notifies the replica, which checks the claim
 against its own log. The claim cannot be stale, because within one term a follower never truncates entries that it acknowledged
@@ -15,8 +18,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from cluster.errors import StorageDamaged
-from cluster.ids import LogIndex, NodeId, ReplicaId, Term
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, Term
 from cluster.raft.configuration import highest_of
 from cluster.raft.core import Raft
 from cluster.raft.messages import AppendEntriesReply
@@ -34,9 +39,18 @@ def removal_of(teller: ShardReplica, replica: ReplicaId, node: NodeId) -> Remove
     committed = raft.committed_configuration
     if committed.loaded or replica > highest_of(committed) or (replica, node) in committed.places:
         return None
-    if teller.health.damaged:  # if the majority is lost, the removed replica may have the last intact copy
-        return None
-    return RemovedItem(teller.id, replica, raft.committed_configured_index, raft.term, teller.leader_node or NodeId(""))
+    leader = None if teller.leads else teller.leader_node  # a quiescent leader may not know that its quorum is lost
+    return RemovedItem(teller.id, replica, raft.committed_configured_index, raft.term, leader or NodeId(""))
+
+
+def is_vouched_for(replica: ShardReplica, sender: NodeId, item: RemovedItem) -> bool:
+    """Whether a notice is from the leader that has just committed the removal, and the replica's log leads up to it.
+
+    A replica that is further behind may have missed a split, and the leader knows nothing of the child's copies.
+    """
+    raft = replica.raft
+    is_current = raft.last_index + 1 >= item.index and _term_at(raft, raft.last_index) == item.term
+    return sender == item.leader and (is_current or replica.id == SYSTEM_SHARD)
 
 
 def tell_removed(teller: ShardReplica, removed: dict[ReplicaId, NodeId], turn: ReadyBuilder) -> None:
@@ -51,7 +65,7 @@ def tell_removed(teller: ShardReplica, removed: dict[ReplicaId, NodeId], turn: R
             removal = removal_of(teller, replica, node)
             lived_here = node == teller.leader_node  # an earlier replica on this node no longer exists
             if removal is not None and not lived_here:
-                turn.send_now(node, removal)
+                turn.send_now(node, replace(removal, leader=teller.node) if teller.serves else removal)
     removed.clear()
 
 

@@ -60,11 +60,14 @@ class ReservesAside:
         self.busy = bool(self._moving)
         self.deadline_ms = math.inf
 
-    def set_aside(self, shard: ShardId) -> None:
-        """Start to set a reserve aside, replacing any earlier one. It stays usable in place until the copy is complete."""
+    def set_aside(self, shard: ShardId, lost: Held | None = None) -> None:
+        """Start to set a reserve aside, replacing any earlier one. It stays usable in place until the copy is complete.
+
+        lost: the record under which a lost replica is set aside instead.
+        """
         if shard not in self._moving:
             self._salvages.pop(shard, None)
-            self._begin(Aside(self._held.reserves[shard], Phase.LEAVING))
+            self._begin(Aside(lost or self._held.reserves[shard], Phase.LEAVING))
 
     def copy_aside(self, reserve: Held) -> None:
         """Suspend a running replica, and start copying it aside as this reserve, in place of any earlier one.
@@ -141,8 +144,8 @@ class ReservesAside:
 
     def _is_outdated(self, shard: ShardId) -> bool:
         """Whether the original was released or revived during the copy."""
-        aside = self._held.aside[shard]
-        is_stopped = shard in self._held.suspended or self._held.reserves.get(shard) == aside.reserve
+        aside, record = self._held.aside[shard], self._held.records[shard]
+        is_stopped = shard in self._held.suspended or (not record.replica and record.lost == aside.reserve.lost)
         return aside.phase is Phase.LEAVING and not is_stopped
 
     def _step(self, shard: ShardId) -> None:
@@ -186,6 +189,8 @@ class ReservesAside:
             self._held.suspended.remove(shard)
             if fault := self._faults.pop(shard):
                 self._turn.batch.extend(mark_damaged(keys.aside(shard), fault))
+        elif shard in self._held.lost:
+            self._held.erase(shard)
         else:
             self._held.erase_reserve(shard)
 

@@ -8,9 +8,9 @@ A split also creates replicas: one of the child shard on each node of the parent
 parent, and is opened in the next turn, after that batch is written.
 
 Removal. Any node that knows a committed configuration without a replica notifies that replica, either immediately or on its
-next message. The replica's data is erased, its id is remembered, and clients are redirected. A replica that misses the
-notification inquires once a later shard map omits it. If a recovery removed the replica, its data is kept for a while
-(`cluster.core.replicas.reserves`).
+next message. The replica stops, its id is remembered, and clients are redirected. A replica that misses the notification
+inquires once a later shard map omits it. Its data is erased at once only if a leader with a quorum vouches for its whole range.
+Otherwise it is kept until the voters confirm their copies (`cluster.core.replicas.reserves`).
 
 Invariant: a replica id is never reused (trap 12). The highest id that this node ever held of each shard is durable, and an
 invitation at or below it is rejected. A node has one replica per shard, so an invitation with a higher id proves that the
@@ -34,6 +34,7 @@ from cluster.core.replicas.lost_logs import WHOLE_STORE, LostLogs
 from cluster.core.replicas.quorum_recovery import QuorumRecovery
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.survivors import Survivors
+from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.core.replicas.unsurveyed import follows_unknown_recovery
 from cluster.errors import InvalidRequest
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
@@ -43,7 +44,7 @@ from cluster.raft.events import Campaign
 from cluster.raft.messages import AppendEntries, Configuration, RequestVote, SnapshotOffer
 from cluster.shard.messages.ready import AbsentItem, InquiryItem, InviteItem, RaftItem, RemovedItem
 from cluster.shard.persistence.split_data import forget_staged
-from cluster.shard.removal import removal_of
+from cluster.shard.removal import is_vouched_for, removal_of
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage
 from cluster.shard.split import Child
@@ -155,7 +156,7 @@ class ReplicaLifecycle:
         The others wait, so that if their configuration is rolled back, they were never created and their ids were never used.
         """
         absent = self.absent.pop(replica.id, {})
-        if not may_invite(replica):
+        if not may_invite(replica) or (replica.leads and not self._reserves.has_quorum(replica)):
             return
         shard = msgspec.structs.replace(replica.shard, replicas=())
         places = replica.raft.committed_configuration.places
@@ -173,24 +174,45 @@ class ReplicaLifecycle:
         """
         shard = item.shard.shard
         may_create = self._lost_logs.may_create(shard) and not self._held.split_will_create(item.shard)
-        if may_create and not self._awaits_record(shard, item.term) and not self._moves_reserve(item):
+        record = self._held.records.get(shard)
+        if not may_create or (record is not None and item.replica <= record.highest):
+            return
+        if shard in self._replicas:
+            self._remove(self._replicas[shard], item.term, is_vouched_for=False)
+        elif not self._moves_stopped(node, item):
             self.create(item, now_ms)
 
-    def _moves_reserve(self, item: InviteItem) -> bool:
-        """Start to set aside a reserve that occupies the place of an invited replica. Returns whether there is one."""
+    def _moves_stopped(self, node: NodeId, item: InviteItem) -> bool:
+        """Start to set aside a stopped copy that occupies the place of an invited replica. Returns whether there is one."""
         shard = item.shard.shard
         record = self._held.records.get(shard)
-        if record is None or record.replica or item.replica <= record.highest:
+        if record is None or record.replica:
             return False
-        if shard in self._held.lost:  # the invitation may be the first sign of the recovery
-            self._reserves.keep(shard, item.term)
+        if shard in self._held.lost:  # only a recovery makes it a reserve, and the invitation may be the first sign of one
+            self._reserves.keep(shard, item.term, is_vouched_for=True)
+        if shard not in self._held.reserves and not self._is_lost_copy_needed(node, item):
+            return False
         # After two recoveries, the earlier reserve may be the better one. The plan has named the other.
-        if shard not in self._held.reserves or self._keeps_aside(shard):
+        if self._keeps_aside(shard):
             return False
         # The earlier reserve would be overwritten. If a split-off shard still depends on it, the invitation has to wait.
-        if not self._reserves.is_aside_needed(shard, max(record.shard.end, item.shard.end)):
+        if self._reserves.is_aside_needed(shard, max(record.shard.end, item.shard.end)):
+            return True
+        if shard in self._held.reserves:
             self._aside.set_aside(shard)
+        else:
+            self._reserves.keep_lost_aside(shard, item.term)
         return True
+
+    def _is_lost_copy_needed(self, node: NodeId, item: InviteItem) -> bool:
+        """Whether a lost replica has data for which an invitation does not vouch. Only a leader's does, for its own range."""
+        shard = item.shard.shard
+        sender, stray = self._strays.get(shard, (None, None))
+        leads = sender == node and stray is not None and not isinstance(stray.message, RequestVote)
+        if leads and self._held.records[shard].shard.end <= item.shard.end:
+            return False
+        salvage = self._lost_logs.salvage(shard)
+        return salvage is not None and bool(salvage.last_index if isinstance(salvage, Salvage) else salvage.saved)
 
     def _keeps_aside(self, shard: ShardId) -> bool:
         """Whether the reserve that is set aside is kept, rather than the one in place."""
@@ -230,7 +252,7 @@ class ReplicaLifecycle:
         return Vacancy.PENDING
 
     def create(self, item: InviteItem, now_ms: float) -> None:
-        """Create an empty replica without the checks of `on_invite`.
+        """Create an empty replica of a shard that has no running one here, without the checks of `on_invite`.
 
         A recovery calls this directly, because no leader is left to tell a blank node which replicas it had, and because a
         local parent may keep the shard's range until the new replica is loaded.
@@ -244,11 +266,8 @@ class ReplicaLifecycle:
         if shard in self._held.reserves:
             self._held.erase_reserve(shard)
             return
-        if record is not None and record.lost and shard not in self._replicas and shard not in self._held.erased_at:
+        if record is not None and record.lost and shard not in self._held.erased_at:
             self._held.erase(shard)
-        if shard in self._replicas:
-            self._remove(shard, item.term, NodeId(""))
-            return
         if self._held.erased_at.get(shard) == self._outbox.written:
             return
         self._held.erased_at.pop(shard, None)
@@ -347,33 +366,35 @@ class ReplicaLifecycle:
         Raises InvalidRequest if the replica knows that it is a member of that configuration or a later one.
         """
         replica = self._replicas.get(item.shard)
-        if replica is None or replica.replica != item.replica or self._awaits_record(item.shard, item.term):
+        if replica is None or replica.replica != item.replica:
             return
         raft = replica.raft
-        if self._recovery.is_source(replica) and not skips_terms(raft.term, item.term):
-            return  # the sender is in a timeline that the unfinished recovery ends
         known = (item.replica, self._node) in raft.committed_configuration.places
-        if known and item.index <= raft.committed_configured_index:
+        if known and item.index <= raft.committed_configured_index and not self._outlasts(replica, item.term):
             raise InvalidRequest(
                 f"cannot remove replica {item.replica} of shard {item.shard}: the configuration at or after entry "
                 f"{item.index} still includes it"
             )
-        self._remove(item.shard, item.term, item.leader)
+        is_whole = is_vouched_for(replica, node, item) and not any(unapplied_splits(replica))
+        self._remove(replica, item.term, is_vouched_for=is_whole)
+        if item.shard not in self._replicas and (leader := item.leader) and leader != self._node:
+            self._router.hint(item.shard, leader)
 
-    def _awaits_record(self, shard: ShardId, term: Term) -> bool:
-        """Whether the local replica must not be removed yet, because `term` reveals an unknown recovery. The sender retries."""
-        replica = self._replicas.get(shard)
-        if replica is None or self._barred:
-            return False
-        return follows_unknown_recovery(shard, term, replica.raft.term, replica.replica, self._metadata.current)
+    def _outlasts(self, replica: ShardReplica, term: Term) -> bool:
+        """Whether a replica ignores its removal by a sender in `term`. The sender retries."""
+        own = replica.raft.term
+        if self._recovery.is_source(replica) and not skips_terms(own, term):
+            return True  # the sender is in a timeline that the unfinished recovery ends
+        return not self._barred and follows_unknown_recovery(replica.id, term, own, replica.replica, self._metadata.current)
 
-    def _remove(self, shard: ShardId, term: Term, leader: NodeId) -> None:
-        if self._reserves.keep(shard, term):
-            self._lost_logs.forget_salvage(shard)
+    def _remove(self, replica: ShardReplica, term: Term, *, is_vouched_for: bool) -> None:
+        """Stop a replica at a peer's word, and erase it unless it may be the last copy of some documents."""
+        if self._outlasts(replica, term):
+            return
+        if self._reserves.keep(replica.id, term, is_vouched_for=is_vouched_for):
+            self._lost_logs.forget_salvage(replica.id)
         else:
-            self._held.remove(shard, term)
-        if leader and leader != self._node:
-            self._router.hint(shard, leader)
+            self._held.remove(replica.id, term)
 
     def on_inquiry(self, node: NodeId, item: InquiryItem, now_ms: float) -> None:
         """Notify a peer that its replica was removed, if the local replica knows that."""

@@ -219,8 +219,9 @@ class LostLogs:
         if (record is not None and record.replica) or self._held.split_will_create(item.shard):
             return
         if item.over:
-            is_lost = shard in self._held.lost and self._held.lost[shard].lost == item.replica
-            if record is not None and is_lost and not self._reserves.keep(shard, item.term):
+            if record is None or record.reserve or record.lost != item.replica:
+                return
+            if not self._reserves.keep(shard, item.term, is_vouched_for=record.shard.end <= item.shard.end):
                 # The removal is committed, so leaders from this term onward know it. Earlier ones may still count the lost
                 # replica.
                 term = max(record.term, item.term)
@@ -287,7 +288,7 @@ class LostLogs:
             step = next_replacement(status, lost, node, wanted=wanted)
             if step.action is Action.CHANGE:
                 self._changes.take_step(replica, status, step, now_ms)
-            elif step.action is Action.DONE and status.on(node) is None:
+            elif step.action is Action.DONE and status.on(node) is None and self._reserves.has_quorum(replica):
                 self._tell(node, replica, lost, over=True)
         except (NotLeader, ChangePending, LearnerBehind, Transferring, InvalidRequest):
             pass  # retried at the next heartbeat; a quiescent leader may learn only now that it was deposed

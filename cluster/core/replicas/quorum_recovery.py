@@ -339,7 +339,7 @@ class QuorumRecovery:
         shard = order.shard
         if self._barred and shard not in self._held.aside and isinstance(self._lost_logs.salvage(shard), Unsalvageable):
             if shard in self._held.lost:
-                self._reserves.keep(shard, order.term)
+                self._reserves.keep(shard, order.term, is_vouched_for=False)
             if shard in self._held.reserves:
                 self._aside.set_aside(shard)
 

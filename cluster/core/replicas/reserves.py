@@ -1,9 +1,12 @@
-"""Keeps the replicas that a recovery has removed, as long as the recovered shard has only one copy.
+"""Keeps the replicas that were removed from their shards, as long as they may be the last copies of some documents.
 
 A recovery makes its source the only voter, which removes all other survivors. If they erased their data, losing the source
 would lose everything. Each of them therefore stops and keeps its data on disk as a *reserve*, which does not participate in the
 shard. Surveys report a reserve like a replica whose log is lost, and a later recovery can continue from it
 (`cluster.shard.salvage`).
+
+A replica that an ordinary move has replaced becomes a reserve too, unless a leader with a quorum vouches for its whole range.
+While its node was down, the shard may have lost its majority, or split off a child that is lost by now.
 
 A replica with a corrupt or diverged document may be the only other copy of the remaining documents, so it is kept too. It is
 marked as damaged: no recovery continues from it, and one that would delete it needs `--give-up`.
@@ -15,12 +18,13 @@ is first copied aside as a reserve, even if the child is healthy: a halt can del
 
 Invariant: a reserve is kept until the documents of its range and their command history have a second copy: either the voters
 confirm that for all of it (`cluster.core.replicas.second_copies`), or this node's new replica has everything up to the
-recovery.
+recovery. A shard that has only one voter by design needs no second copy.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -39,15 +43,17 @@ from cluster.shard.salvage import Salvage
 from cluster.shardmap.map import Shard
 
 NO_REPLICA = ReplicaId(0)
-_WHY = "it was removed by a recovery"
+_RECOVERED = "it was removed by a recovery"
+_REPLACED = "it was removed from its shard"
 
 
 class Reserves:
-    """The policy that decides which replicas a node keeps on disk after a recovery removes them, and for how long."""
+    """The policy that decides which replicas a node keeps on disk after their removal, and for how long."""
 
     def __init__(self, context: CoreContext, held: HeldReplicas, aside: ReservesAside, second_copies: SecondCopies) -> None:
         self._replicas = context.replicas
         self._router = context.router
+        self._metadata = context.metadata
         self._barred = context.barred
         self._liveness = context.liveness
         self._turn = context.turn
@@ -55,32 +61,43 @@ class Reserves:
         self._aside = aside
         self._second_copies = second_copies
 
-    def keep(self, shard: ShardId, term: Term) -> bool:
-        """Turn a running or lost replica that a leader of `term` has removed into a reserve, if one is needed.
+    def keep(self, shard: ShardId, term: Term, *, is_vouched_for: bool) -> bool:
+        """Turn a running or lost replica that was removed by `term` into a reserve, if one is needed.
 
         Returns whether the data must be kept. Otherwise nothing changes. During a history handover the replica keeps running,
         and a later notice of its removal stops it.
+
+        is_vouched_for: whether a leader with a quorum has the replica's whole range. This does not count after a recovery.
         """
         record, replica = self._held.records[shard], self._replicas.get(shard)
         own = record.term if replica is None else replica.raft.term
-        reserve = replace(record, replica=NO_REPLICA, lost=record.replica or record.lost, why=_WHY, reserve=True)
-        if replica is not None and skips_terms(own, term) and self._is_in_handover(shard):
-            return True
-        if not skips_terms(own, term) or self._is_replicated(reserve):
+        is_recovered = skips_terms(own, term)
+        if is_vouched_for and not is_recovered:
             return False
-        halted = LogIndex(0)
+        if replica is not None and self._is_in_handover(shard):
+            return True
+        reserve = _reserve_of(record, replica, max(own, term), _RECOVERED if is_recovered else _REPLACED)
+        if self._is_replicated(reserve):
+            return False
         if replica is not None:
             if _is_empty(replica):
                 return False
             if fault := replica.health.damaged or replica.health.diverged:
                 replica.stored.note_damage(fault, self._turn.batch)  # otherwise a salvage could hide the fault
-            halted = halted_at(replica)
             replica.checkpoint(self._turn)
             self._held.stop(shard)
-        self._held.save(replace(reserve, term=max(record.term, term), halted_at=halted))
-        self._liveness.floor_term(shard, max(record.term, term))
+        self._held.save(reserve)
+        self._liveness.floor_term(shard, reserve.term)
         self._liveness.accept(shard)
         return True
+
+    def keep_lost_aside(self, shard: ShardId, term: Term) -> None:
+        """Start to set aside the data of a lost replica. Its loss stays recorded, so that the leader goes on replacing it."""
+        self._aside.set_aside(shard, _reserve_of(self._held.lost[shard], None, term, _REPLACED))
+
+    def has_quorum(self, leader: ShardReplica) -> bool:
+        """See `SecondCopies.has_quorum`."""
+        return self._second_copies.has_quorum(leader)
 
     def _is_in_handover(self, shard: ShardId) -> bool:
         """Whether a local replica is handing history over to its child, or is that child.
@@ -117,8 +134,7 @@ class Reserves:
             return
         log_end = raft.term_of(raft.last_index), raft.last_index
         if not isinstance(copied, Salvage) or (copied.last_term, copied.last_index) != log_end:
-            reserve = replace(record, replica=NO_REPLICA, lost=record.replica, why=_WHY, reserve=True)
-            self._aside.copy_aside(replace(reserve, term=max(record.term, term), halted_at=halted_at(replica)))
+            self._aside.copy_aside(_reserve_of(record, replica, term, _RECOVERED))
 
     def delays_split(self, parent: ShardReplica, staging: SplitStaging) -> bool:
         """Copy a parent aside before it splits beside a corrupt reserve of the child. Returns whether the split must wait.
@@ -136,7 +152,7 @@ class Reserves:
     def is_aside_needed(self, shard: ShardId, end: int) -> bool:
         """Return whether the reserve that is set aside has hashes from `end` onward that lack a second copy."""
         aside = self._held.aside.get(shard)
-        return aside is not None and not self._all_in(end, aside.reserve.shard.end, self._is_spare)
+        return aside is not None and not self._all_in(end, aside.reserve.shard.end, partial(self._is_spare, aside.reserve))
 
     def _all_in(self, start: int, end: int, holds: Callable[[Shard], bool]) -> bool:
         """Return whether the map has the shards of a split-off range, and a condition holds for all of them."""
@@ -144,11 +160,17 @@ class Reserves:
         is_mapped = bool(shards) and shards[0].start == start
         return start >= end or (is_mapped and all(map(holds, shards)))
 
-    def _is_spare(self, shard: Shard) -> bool:
-        return self._is_local(shard) or self._has_second_copy(shard)
+    def _is_spare(self, reserve: Held, shard: Shard) -> bool:
+        return self._is_local(shard) or self._has_second_copy(reserve, shard)
 
-    def _has_second_copy(self, shard: Shard) -> bool:
-        return self._has_second_voter(shard) and self._second_copies.is_confirmed(shard)
+    def _has_second_copy(self, reserve: Held, shard: Shard) -> bool:
+        is_enough = self._has_second_voter(shard) or (reserve.why == _REPLACED and self._is_alone_by_design(shard))
+        return is_enough and self._second_copies.is_confirmed(shard)
+
+    def _is_alone_by_design(self, shard: Shard) -> bool:
+        """Whether a shard has one voter, which is not the source of a recovery."""
+        sources = [row.replica for each in self._metadata.current.recoveries for row in each.shards if row.shard == shard.shard]
+        return len(shard.replicas) == 1 and shard.replicas[0].replica not in sources
 
     def _is_local(self, shard: Shard) -> bool:
         replica = self._replicas.get(shard.shard)
@@ -165,8 +187,7 @@ class Reserves:
                 continue  # it may be the second voter
             if each.phase is Phase.ASIDE and (self._is_rebuilt(each.reserve) or self._is_replicated(each.reserve)):
                 self._aside.erase(shard)
-        heirs = [each for was in self._held.reserved for each in self._heirs(was)]
-        self._second_copies.ask(filter(self._has_second_voter, heirs))
+        self._second_copies.ask(each for was in self._held.reserved for each in self._heirs(was))
 
     def _is_rebuilt(self, reserve: Held) -> bool:
         """Whether the new local replica has the reserve's whole range with its history, and has applied the recovery."""
@@ -175,9 +196,16 @@ class Reserves:
             return False
         if replica.replica not in members_of(replica.raft.configuration):
             return False  # it was revived or split off again, so it may be older than the reserve
+        if not self._is_mapped(replica):
+            return False  # later metadata may reveal that the recovery has missed this node
         is_recovered = not skips_terms(replica.raft.term_of(replica.raft.last_index), reserve.term)
         is_whole = is_recovered and replica.health.may_lead and replica.cache.interval[1] >= reserve.shard.end
         return is_whole and not any(unapplied_splits(replica))
+
+    def _is_mapped(self, replica: ShardReplica) -> bool:
+        """Whether the shard map knows a replica's timeline. A recovery replaces the ids of all members."""
+        known = self._router.map.get(replica.id)
+        return known is not None and any(each.replica in members_of(replica.raft.configuration) for each in known.replicas)
 
     def _is_replicated(self, reserve: Held) -> bool:
         """Whether the shard, and every shard split off it since, has a second voter with a complete copy."""
@@ -186,9 +214,9 @@ class Reserves:
             if original.shard.end == reserve.shard.end:
                 return False  # the replica that was copied has yet to be recovered or to split
         elif own is not None and any(place.replica == reserve.lost for place in own.replicas):
-            return False  # the map predates the recovery
+            return False  # the map predates the removal
         shards = self._heirs(reserve.shard)
-        return bool(shards) and all(map(self._has_second_copy, shards))
+        return bool(shards) and all(self._has_second_copy(reserve, each) for each in shards)
 
     def _heirs(self, was: Shard) -> list[Shard]:
         """Return the shards that now have the documents of a reserve."""
@@ -204,6 +232,12 @@ class Reserves:
         A set that includes a fenced node may predate the recovery, and does not count.
         """
         return len(shard.replicas) > 1 and self._barred.isdisjoint(place.node for place in shard.replicas)
+
+
+def _reserve_of(record: Held, replica: ShardReplica | None, term: Term, why: str) -> Held:
+    """Return the record of a running or lost replica as a reserve."""
+    lost, halted = record.replica or record.lost, LogIndex(0) if replica is None else halted_at(replica)
+    return replace(record, replica=NO_REPLICA, term=max(record.term, term), lost=lost, why=why, reserve=True, halted_at=halted)
 
 
 def _is_empty(replica: ShardReplica) -> bool:

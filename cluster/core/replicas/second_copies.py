@@ -12,7 +12,9 @@ from collections.abc import Iterable
 from cluster.core.context import CoreContext
 from cluster.core.replicas.held import is_unsettled
 from cluster.ids import NodeId
+from cluster.raft.quorum import VoteResult, vote_result
 from cluster.shard.messages.ready import CopyQuery, CopyReply
+from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import Shard
 
 QUERY_SEMANTICS = 4
@@ -38,10 +40,25 @@ class SecondCopies:
                 context.turn.send_now(node, query)
 
     def is_confirmed(self, shard: Shard) -> bool:
-        """Whether two voters have the whole history, or no voter can obtain it. True while older releases may be running."""
+        """Whether a majority of the voters has responded, and either two have the whole history or none can obtain it.
+
+        An only voter counts as two. While older releases may be running, it is enough that a majority is reachable.
+        """
+        voters = len(shard.replicas)
+        if not self._may_ask:
+            return 2 * sum(self._is_reachable(place.node) for place in shard.replicas) > voters
         replies = [reply for each in _queries(shard) if (reply := self._replies.get(each)) is not None]
         complete = sum(each.has_history for each in replies)
-        return not self._may_ask or complete > 1 or (not complete and len(replies) == len(shard.replicas))
+        return 2 * len(replies) > voters and (complete >= min(2, voters) or (not complete and len(replies) == voters))
+
+    def has_quorum(self, leader: ShardReplica) -> bool:
+        """Whether a majority of a local leader's voters is reachable. A quiescent leader does not step down without one."""
+        now = leader.raft.configuration
+        return vote_result(now, {each: self._is_reachable(node) for each, node in now.places}) is VoteResult.WON
+
+    def _is_reachable(self, node: NodeId) -> bool:
+        context = self._context
+        return node == context.node or (node in context.connected and node not in context.liveness.silent)
 
     def on_query(self, node: NodeId, item: CopyQuery, now_ms: float) -> None:
         """Respond if the local replica has all the data that it can get."""

@@ -92,7 +92,8 @@ def test_a_replica_that_missed_its_removal_asks_once_the_map_does_not_name_it(re
         assert SHARD in victim.core.replicas, "its disk knows nothing of it"
     world.reconnect()
     world.run_until(lambda: settled(world, 3))
-    assert stored(world, leaving) == 0
+    assert stored(world, leaving) > 0, "a late notice does not vouch for the other copies"
+    world.run_until(lambda: stored(world, leaving) == 0)
 
 
 def test_a_removed_replica_that_asks_for_votes_is_told_instead_of_heard() -> None:
@@ -163,6 +164,16 @@ def test_impossible_invitations_are_garbage() -> None:
     tell(world, "n4", RemovedItem(SHARD, ReplicaId(1), LogIndex(1), Term(1 << 63), NodeId("n1")))
     assert core.garbage_frames == before + 8
     assert set(core.replicas) == {0}
+
+
+def test_a_replica_that_missed_its_removal_is_erased_although_its_shard_has_one_voter() -> None:
+    world = started()
+    away, other = followers(world)
+    world.cut_off(NodeId(away))
+    move(world, away, None)
+    move(world, other, None)
+    world.reconnect()
+    world.run_until(lambda: stored(world, away) == 0)
 
 
 def test_an_invited_replica_that_nobody_speaks_to_stays_a_silent_newcomer() -> None:
