@@ -12,7 +12,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import from_seed
 from chaos.mutants.reach import in_episode as _in
 from chaos.sim.batch import DISASTERS
-from cluster.core import inbox, node_metadata
+from cluster.core import node_metadata
 from cluster.core.archiving.lost_code import LostCode
 from cluster.core.deploy import metadata
 from cluster.core.deploy.bundles import BundleFetch
@@ -41,7 +41,6 @@ from cluster.router import Router
 from cluster.shard import applying, parking
 from cluster.shard.apply import heals, incarnations
 from cluster.shard.apply.applier import Applier
-from cluster.shard.health import WELL
 from cluster.shard.messages.halts import Progress
 from cluster.shard.messages.ready import ReadyBuilder, RemovedItem
 from cluster.shard.model import epochs, unlisted_code
@@ -207,6 +206,7 @@ def loaded_replica_removes_peers(patch: Patch) -> None:
         return original(teller, replica, node)
 
     original = patch.set(lifecycle, "removal_of", removal_of)
+    any_notice_erases(patch)
 
 
 @mutant("a parent's later timeline hides a grandchild's copy", _in("grandchild-behind-recovered-parent"), checker="losses")
@@ -232,29 +232,36 @@ def earlier_fence_trusted(patch: Patch) -> None:
     before = patch.set(metadata, "missed_recovery", missed_recovery)
 
 
-@mutant("a corrupt replica tells the last intact one to go", _in("replaced-voter-meets-corrupt-voter"), checker="losses")
-def corrupt_replica_removes_peers(patch: Patch) -> None:
-    def removal_of(teller: ShardReplica, replica: Any, node: NodeId) -> Any:
-        health, teller.health = teller.health, WELL
-        try:
-            return before(teller, replica, node)
-        finally:
-            teller.health = health
+@mutant("any notice of its removal erases a replica", _in("replaced-voter-meets-lone-voter"), checker="losses")
+def any_notice_erases(patch: Patch) -> None:
+    patch.set(lifecycle, "is_vouched_for", lambda *_: True)
 
-    for module in (lifecycle, inbox):
-        before = patch.set(module, "removal_of", removal_of)
+
+@mutant("a reserve is released once its own shard has two copies", _in("replaced-parent-of-lost-child"), checker="losses")
+def lost_child_overlooked(patch: Patch) -> None:
+    patch.set(Reserves, "_heirs", lambda reserves, was: [reserves._router.map.shard(was.shard)])
+
+
+@mutant("any invitation erases a replica with a lost log", _in("lost-log-of-lost-child"), checker="losses")
+def any_invitation_erases(patch: Patch) -> None:
+    patch.set(ReplicaLifecycle, "_is_lost_copy_needed", lambda *_: False)
+
+
+@mutant("a reserve is released before the recovery is known", _in("unknown-node-without-metadata"), checker="losses")
+def reserve_released_without_record(patch: Patch) -> None:
+    patch.set(Reserves, "_is_mapped", lambda *_: True)
 
 
 @mutant("a loaded replica obeys a notice of its removal", _in("loaded-base-meets-corrupt-voter"), checker="losses")
 def loaded_replica_removed(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "is_source", lambda *_: False)
-    corrupt_replica_removes_peers(patch)
+    any_notice_erases(patch)
 
 
 @mutant("a revived reserve obeys a notice of its removal", _in("revived-reserve-awaits-base"), checker="losses")
 def revived_replica_removed(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "is_source", quorum_recovery.QuorumRecovery.is_loaded)
-    corrupt_replica_removes_peers(patch)
+    any_notice_erases(patch)
 
 
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
@@ -433,36 +440,38 @@ def copy_in_parent_overlooked(patch: Patch) -> None:
 
 @mutant("a recovery erases the other survivors at once", _in("source-lost-after-recovery"), checker="losses")
 def other_survivors_erased(patch: Patch) -> None:
-    patch.set(Reserves, "keep", lambda reserves, shard, term: False)
+    patch.set(Reserves, "keep", lambda *_, **__: False)
 
 
 @mutant("a node erases its reserve when it is invited to the shard", _in("source-lost-during-rebuild"), checker="losses")
 def reserve_erased_at_invitation(patch: Patch) -> None:
-    patch.set(ReservesAside, "set_aside", lambda aside, shard: aside._held.erase_reserve(shard))
+    patch.set(ReservesAside, "set_aside", lambda aside, shard, lost=None: aside._held.erase_reserve(shard))
 
 
 @mutant("a recovery erases a halted survivor at once", _in("source-lost-beside-halted"), checker="losses")
 def halted_survivor_erased(patch: Patch) -> None:
-    def keep(reserves: Reserves, shard: ShardId, term: Term) -> Any:
+    def keep(reserves: Reserves, shard: ShardId, term: Term, **how: bool) -> Any:
         replica = reserves._replicas.get(shard)
-        return not (replica is not None and replica.health.halted) and before(reserves, shard, term)
+        return not (replica is not None and replica.health.halted) and before(reserves, shard, term, **how)
 
     before = patch.set(Reserves, "keep", keep)
 
 
 @mutant("a recovery erases a learner without a configuration at once", _in("source-lost-beside-learner"), checker="losses")
 def unconfigured_learner_erased(patch: Patch) -> None:
-    def keep(reserves: Reserves, shard: ShardId, term: Term) -> Any:
+    def keep(reserves: Reserves, shard: ShardId, term: Term, **how: bool) -> Any:
         replica = reserves._replicas.get(shard)
-        return (replica is None or bool(replica.raft.configuration.voters)) and before(reserves, shard, term)
+        return (replica is None or bool(replica.raft.configuration.voters)) and before(reserves, shard, term, **how)
 
     before = patch.set(Reserves, "keep", keep)
 
 
 @mutant("a recovery erases a child beside its parent at once", _in("child-beside-halted-parent"), checker="losses")
 def child_beside_parent_erased(patch: Patch) -> None:
-    def keep(reserves: Reserves, shard: ShardId, term: Term) -> Any:
-        return not reserves._held.split_will_create(reserves._held.records[shard].shard) and before(reserves, shard, term)
+    def keep(reserves: Reserves, shard: ShardId, term: Term, **how: bool) -> Any:
+        return not reserves._held.split_will_create(reserves._held.records[shard].shard) and before(
+            reserves, shard, term, **how
+        )
 
     before = patch.set(Reserves, "keep", keep)
 
@@ -480,7 +489,7 @@ def evidence_of_stopped_replica_ignored(patch: Patch) -> None:
 @mutant("a recovery erases a survivor with a lost log at once", _in("source-lost-beside-lost-log"), checker="losses")
 def survivor_with_lost_log_erased(patch: Patch) -> None:
     keep = Reserves.keep
-    patch.set(Reserves, "keep", lambda reserves, shard, term: shard in reserves._replicas and keep(reserves, shard, term))
+    patch.set(Reserves, "keep", lambda own, shard, term, **how: shard in own._replicas and keep(own, shard, term, **how))
 
 
 @mutant("a recovery overlooks the reserves of a shard that has its quorum", _in("reserve-not-invited"), checker="losses")
