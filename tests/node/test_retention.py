@@ -376,9 +376,9 @@ async def test_real_nodes_confirm_their_timelines(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(retention, "_delete", lambda *arguments: loop.call_soon_threadsafe(runs.put_nowait, arguments[3]))
     (tmp_path / "archive").mkdir()
     archived = {"archive": str(tmp_path / "archive"), "archive_every_ms": 100}
-    async with a_cluster(tmp_path, shards=2, **archived) as (_, address):
+    async with a_cluster(tmp_path, shard_count=2, **archived) as (_, address):
         assert (await runs.get()).lines == {0: 0, 1: 0, 2: 0}
-        second = Node(configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=[address], **archived))
+        second = Node(configured(tmp_path / "n2", "n2", choose_ports(1, 3)[0], join=(address,), **archived))
         await second.start()
         try:
             async with asyncio.timeout(60):
