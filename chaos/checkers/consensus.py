@@ -81,6 +81,8 @@ class Consensus(Checker):
             if family is not Family.LOG or value is None:
                 continue
             place = (int.from_bytes(key[:4], "big"), keys.log_entry_index(key), _term_in(value))
+            if place[0] >= keys.aside(ShardId(0)):
+                continue  # a copy of a stopped replica, which is no member of any group
             known = self._entries.get(place)
             if known is None:
                 self._entries[place] = value

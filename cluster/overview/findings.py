@@ -114,7 +114,7 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         text = f"there {'is' if copies == 1 else 'are'} only {counted(copies, 'copy', 'copies')} of some shards, not {wanted}"
         yield _finding("warning", "copies", text, "add nodes, and Moot replicates to them automatically: moot node invite")
     for node, shards in sorted(data.get("reserves", {}).items()):
-        text = f"{node} keeps a reserve of {numbers(shards)} from before a recovery"
+        text = f"{node} keeps a reserve of {numbers(shards)} from before a recovery or move"
         yield _finding(
             "warning", "reserves", text, f"keep the disk of {node}: it deletes each reserve once there are two copies"
         )

@@ -508,7 +508,7 @@ def test_safety_copies_are_only_a_note() -> None:
 
 def test_a_reserve_is_a_warning_to_keep_the_disk() -> None:
     (found,) = findings({**cluster_of(), "reserves": {"n1": [2]}}, 0)
-    assert (found["severity"], found["text"]) == ("warning", "n1 keeps a reserve of shard 2 from before a recovery")
+    assert (found["severity"], found["text"]) == ("warning", "n1 keeps a reserve of shard 2 from before a recovery or move")
     assert found["next"].startswith("keep the disk of n1")
 
 
