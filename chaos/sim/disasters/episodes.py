@@ -893,3 +893,6 @@ _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_with_q
 _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_behind_new_split)
 _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_beside_live_parent)
 _episode(archive=SMALL_BACKLOG, quiet=True, extra_ms=30_000.0)(ancestor_episodes.late_parent_beside_loaded_child)
+_episode(quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_meets_corrupt_voters)
+_episode(quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_awaits_snapshot)
+_episode(nodes=4, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_parent_of_recovered_child)

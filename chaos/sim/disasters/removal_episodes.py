@@ -14,6 +14,7 @@ from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
+from cluster.shard.messages.ready import InviteItem
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -230,3 +231,64 @@ async def later_line_readable_again(stage: Stage) -> None:
         await stage.write(KEYS[:1])
         raise Violation("losses", f"{N1} acknowledges commands of shard {FIRST} beside its recovered replica on {N2}")
     stage.end_partitions()
+
+
+async def lost_log_meets_corrupt_voters(stage: Stage) -> None:
+    """N1 loses its log, but has the only intact documents: both other voters know that they are corrupt."""
+    child = await _idle_child(stage)
+    stage.partition(N1)
+    stage.lose_log(child, N1)
+    for name in (N2, N3):
+        stage.corrupt(child, name)
+    await stage.housekeep()
+    stage.end_partitions()
+    for _ in range(6):
+        await stage.housekeep()
+    _check_has_copy(stage, N1, child)
+
+
+async def lost_log_awaits_snapshot(stage: Stage) -> None:
+    """N1 loses its log. Both other voters are destroyed before its new replica has received a snapshot."""
+    child = await _idle_child(stage)
+    lost = stage.world.nodes[N1].core.replicas[child].replica
+    stage.lose_log(child, N1)
+    replicas = stage.world.nodes[N1].core.replicas
+    await until(lambda: child in replicas and replicas[child].replica != lost, 0.0001)
+    stage.destroy(N2, N3)
+    if child in (await stage.dry_run(N2, N3, only=frozenset())).dead:
+        raise Violation("losses", f"{N1} has erased shard {child} before its replacement had any data")
+
+
+async def _idle_child(stage: Stage) -> ShardId:
+    """Return a shard that N2 leads, and whose new replicas need a snapshot."""
+    await _fill_first(stage, N2)
+    child = await stage.split(FIRST, MIDDLE)
+    await stage.elect(child, N2)
+    await stage.write()
+    await stage.housekeep()
+    return child
+
+
+def _check_has_copy(stage: Stage, name: NodeId, shard: ShardId) -> None:
+    survey = stage.world.nodes[name].core.recovery.survey(frozenset())
+    if not any(each.shard == shard and not each.is_corrupt for each in (*survey.replicas, *survey.other_copies)):
+        raise Violation("losses", f"{name} has erased the only intact copy of shard {shard}")
+
+
+async def replaced_parent_of_recovered_child(stage: Stage) -> None:
+    """N1 keeps a replaced replica. The recovered shard is split, and only the parent gets a second voter."""
+    await _replace_stopped_voter(stage)
+    stage.destroy(N2, N3)
+    stage.world.nodes[N1].restart()
+    await check_outlasts_notice(stage, N1)
+    with stage.ignoring(N1, InviteItem):
+        await stage.try_recovery(N2, N3)
+        child = await stage.split(FIRST, MIDDLE)
+    stage.ignore_invitations(N1, child)
+    await stage.add_voter(FIRST, N1)
+    for _ in range(4):
+        await stage.housekeep()
+    voters = (await stage.leader(child)).core.replicas[child].raft.configuration.voters
+    if len(voters) == 1 and FIRST not in stage.world.nodes[N1].core.recovery.reserved:
+        raise Violation("losses", f"{N1} has erased its reserve, although the recovered shard {child} has only one copy")
+    stage.restart(N1)
