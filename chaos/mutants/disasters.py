@@ -812,3 +812,8 @@ def orphaned_child_ignored(patch: Patch) -> None:
 @mutant("a replica forgets that it has refused a heal", _in("uninformed-survivor"), checker="archives")
 def refused_heal_forgotten(patch: Patch) -> None:
     patch.set(heals, "note_refusals", lambda *arguments: None)
+
+
+@mutant("an invitation erases a replica that has lost its log", _in("lost-log-awaits-snapshot"), checker="losses")
+def lost_copy_erased_for_replacement(patch: Patch) -> None:
+    patch.set(ReplicaLifecycle, "_has_lost_data", lambda lifecycle, shard: False)

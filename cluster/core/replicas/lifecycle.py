@@ -179,10 +179,10 @@ class ReplicaLifecycle:
             return
         if shard in self._replicas:
             self._remove(self._replicas[shard], item.term, is_vouched_for=False)
-        elif not self._moves_stopped(node, item):
+        elif not self._moves_stopped(item):
             self.create(item, now_ms)
 
-    def _moves_stopped(self, node: NodeId, item: InviteItem) -> bool:
+    def _moves_stopped(self, item: InviteItem) -> bool:
         """Start to set aside a stopped copy that occupies the place of an invited replica. Returns whether there is one."""
         shard = item.shard.shard
         record = self._held.records.get(shard)
@@ -190,7 +190,7 @@ class ReplicaLifecycle:
             return False
         if shard in self._held.lost:  # only a recovery makes it a reserve, and the invitation may be the first sign of one
             self._reserves.keep(shard, item.term, is_vouched_for=True)
-        if shard not in self._held.reserves and not self._is_lost_copy_needed(node, item):
+        if shard not in self._held.reserves and not self._has_lost_data(shard):
             return False
         # After two recoveries, the earlier reserve may be the better one. The plan has named the other.
         if self._keeps_aside(shard):
@@ -204,13 +204,8 @@ class ReplicaLifecycle:
             self._reserves.keep_lost_aside(shard, item.term)
         return True
 
-    def _is_lost_copy_needed(self, node: NodeId, item: InviteItem) -> bool:
-        """Whether a lost replica has data for which an invitation does not vouch. Only a leader's does, for its own range."""
-        shard = item.shard.shard
-        sender, stray = self._strays.get(shard, (None, None))
-        leads = sender == node and stray is not None and not isinstance(stray.message, RequestVote)
-        if leads and self._held.records[shard].shard.end <= item.shard.end:
-            return False
+    def _has_lost_data(self, shard: ShardId) -> bool:
+        """Whether a lost replica has any entries or checkpoints. They may be the last copy until its replacement has its own."""
         salvage = self._lost_logs.salvage(shard)
         return salvage is not None and bool(salvage.last_index if isinstance(salvage, Salvage) else salvage.saved)
 
