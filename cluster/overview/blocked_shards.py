@@ -62,7 +62,7 @@ def _remedy(kinds: Mapping[NodeId, str], logs: Mapping[NodeId, Row], alive: froz
             return ""
         fewest = next(behind[:count] for count in range(len(behind) + 1) if not is_majority([*current, *behind[count:]]))
         return _recovery_without(fewest, down)
-    if not behind:
+    if not behind and "lost" not in kinds.values():  # a replica that has lost its log may have intact documents
         return "keep the data directories, because every voter is corrupt, and see moot backup restore --help"
     # The last corrupt voter stops voting by itself. It stays up so that the plan names the entries that are lost with it.
     return _recovery_without(current[1:], down) if len(current) > 1 else ""

@@ -35,6 +35,7 @@ def remedy(voters: str) -> str:
         ("command behind behind lost lost", "stop n2, "),
         ("damaged behind diverged", "restart n3, "),
         ("damaged behind damaged", "stop n1, "),
+        ("lost damaged damaged", "stop n2, "),
         ("damaged damaged damaged", "keep the data directories"),
     ],
 )
