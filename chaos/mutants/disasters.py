@@ -817,3 +817,8 @@ def refused_heal_forgotten(patch: Patch) -> None:
 @mutant("an invitation erases a replica that has lost its log", _in("lost-log-awaits-snapshot"), checker="losses")
 def lost_copy_erased_for_replacement(patch: Patch) -> None:
     patch.set(ReplicaLifecycle, "_has_lost_data", lambda lifecycle, shard: False)
+
+
+@mutant("a recovered shard's child needs no second copy", _in("replaced-parent-of-recovered-child"), checker="losses")
+def reserve_released_for_only_voter(patch: Patch) -> None:
+    patch.set(reserves, "_is_alone_by_design", lambda shard: len(shard.replicas) == 1 and shard.start > 0)

@@ -58,7 +58,7 @@ class HeldReplicas:
         self.lost: dict[ShardId, Held] = {}
         """The records of replicas that lost their logs, until a replacement becomes a voter."""
         self.reserves: dict[ShardId, Held] = {}
-        """The records of replicas that a recovery removed and whose data is kept."""
+        """The records of replicas that were removed and whose data is kept."""
         self.unnamed: dict[ShardId, None] = {}
         """The running replicas that the shard map does not list. They may have been removed."""
         self.erased_at: dict[ShardId, int] = {}

@@ -35,7 +35,7 @@ from cluster.core.replicas.held import HeldReplicas, halted_at, is_unsettled
 from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
-from cluster.placement.recovery_sources import skips_terms
+from cluster.placement.recovery_sources import recovered_replica, skips_terms
 from cluster.raft.configuration import members_of
 from cluster.shard.persistence.split_data import NO_HEIR, SplitStaging
 from cluster.shard.replica import ShardReplica
@@ -45,6 +45,7 @@ from cluster.shardmap.map import Shard
 NO_REPLICA = ReplicaId(0)
 _RECOVERED = "it was removed by a recovery"
 _REPLACED = "it was removed from its shard"
+"""Stored in `Held.why`, by which such a reserve is recognized after a restart."""
 
 
 class Reserves:
@@ -53,7 +54,6 @@ class Reserves:
     def __init__(self, context: CoreContext, held: HeldReplicas, aside: ReservesAside, second_copies: SecondCopies) -> None:
         self._replicas = context.replicas
         self._router = context.router
-        self._metadata = context.metadata
         self._barred = context.barred
         self._liveness = context.liveness
         self._turn = context.turn
@@ -164,13 +164,8 @@ class Reserves:
         return self._is_local(shard) or self._has_second_copy(reserve, shard)
 
     def _has_second_copy(self, reserve: Held, shard: Shard) -> bool:
-        is_enough = self._has_second_voter(shard) or (reserve.why == _REPLACED and self._is_alone_by_design(shard))
+        is_enough = self._has_second_voter(shard) or (reserve.why == _REPLACED and _is_alone_by_design(shard))
         return is_enough and self._second_copies.is_confirmed(shard)
-
-    def _is_alone_by_design(self, shard: Shard) -> bool:
-        """Whether a shard has one voter, which is not the source of a recovery."""
-        sources = [row.replica for each in self._metadata.current.recoveries for row in each.shards if row.shard == shard.shard]
-        return len(shard.replicas) == 1 and shard.replicas[0].replica not in sources
 
     def _is_local(self, shard: Shard) -> bool:
         replica = self._replicas.get(shard.shard)
@@ -238,6 +233,11 @@ def _reserve_of(record: Held, replica: ShardReplica | None, term: Term, why: str
     """Return the record of a running or lost replica as a reserve."""
     lost, halted = record.replica or record.lost, LogIndex(0) if replica is None else halted_at(replica)
     return replace(record, replica=NO_REPLICA, term=max(record.term, term), lost=lost, why=why, reserve=True, halted_at=halted)
+
+
+def _is_alone_by_design(shard: Shard) -> bool:
+    """Whether a shard has one voter, whose ID no recovery has assigned. A child inherits the IDs of its parent."""
+    return len(shard.replicas) == 1 and shard.replicas[0].replica != recovered_replica(shard.replicas[0].replica)
 
 
 def _is_empty(replica: ShardReplica) -> bool:
