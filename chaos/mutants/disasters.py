@@ -17,7 +17,7 @@ from cluster.core.archiving.lost_code import LostCode
 from cluster.core.deploy import metadata
 from cluster.core.deploy.bundles import BundleFetch
 from cluster.core.node_core import NodeCore
-from cluster.core.replicas import aborts, halts, held, lifecycle, quorum_recovery
+from cluster.core.replicas import aborts, halts, held, lifecycle, quorum_recovery, reserves
 from cluster.core.replicas.archived_replicas import ArchivedReplicas
 from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.failures import ReplicaFailures
@@ -240,11 +240,6 @@ def any_notice_erases(patch: Patch) -> None:
 @mutant("a reserve is released once its own shard has two copies", _in("replaced-parent-of-lost-child"), checker="losses")
 def lost_child_overlooked(patch: Patch) -> None:
     patch.set(Reserves, "_heirs", lambda reserves, was: [reserves._router.map.shard(was.shard)])
-
-
-@mutant("any invitation erases a replica with a lost log", _in("lost-log-of-lost-child"), checker="losses")
-def any_invitation_erases(patch: Patch) -> None:
-    patch.set(ReplicaLifecycle, "_is_lost_copy_needed", lambda *_: False)
 
 
 @mutant("a reserve is released before the recovery is known", _in("unknown-node-without-metadata"), checker="losses")

@@ -205,7 +205,7 @@ class ReplicaLifecycle:
         return True
 
     def _has_lost_data(self, shard: ShardId) -> bool:
-        """Whether a lost replica has any entries or checkpoints. They may be the last copy until its replacement has its own."""
+        """Whether a lost replica has any entries or checkpoints. Until it is replaced, they may be the last copy."""
         salvage = self._lost_logs.salvage(shard)
         return salvage is not None and bool(salvage.last_index if isinstance(salvage, Salvage) else salvage.saved)
 

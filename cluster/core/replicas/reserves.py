@@ -180,6 +180,8 @@ class Reserves:
             successor = self._replicas.get(shard)
             if successor is not None and successor.stored.expects_history:
                 continue  # it may be the second voter
+            if shard in self._held.lost and each.reserve.lost == self._held.lost[shard].lost:
+                continue  # its replacement is not a voter yet, so the shard is one copy short
             if each.phase is Phase.ASIDE and (self._is_rebuilt(each.reserve) or self._is_replicated(each.reserve)):
                 self._aside.erase(shard)
         self._second_copies.ask(each for was in self._held.reserved for each in self._heirs(was))
