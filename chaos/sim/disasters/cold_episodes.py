@@ -1,4 +1,4 @@
-"""Episodes in which a restore replays commands that were logged around an offload. `episodes.py` registers them."""
+"""Episodes in which faults and commands coincide with an offload. `episodes.py` registers them."""
 
 from __future__ import annotations
 
@@ -8,17 +8,29 @@ from unittest.mock import patch
 import msgspec
 
 from chaos.checkers.violation import Violation
+from chaos.sim import divergence
+from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3, _diverge
+from chaos.sim.disasters.machines import Stores
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import CLIENT, KEYS
-from cluster.archive.names import BASES
+from chaos.sim.store import Bucket, SimulatedStore
+from cluster.archive.names import BASES, PACKS
+from cluster.core.divergence.detector import DivergenceDetector
 from cluster.documents.deploy.bundle import from_source
 from cluster.session.operations import Kind, Operation
+from cluster.shard.model.document import packs_of
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.proposals.cold_storage import ColdStorageQueue
 from cluster.shard.proposals.links import Links
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from chaos.sim.disasters.stage import Stage
+    from chaos.sim.node import SimulatedNode
+    from cluster.archive.objects import Download
+    from cluster.core.node_core import NodeCore
+    from cluster.node.object_store import ObjectStore
 
 SPACE, CART, SHOP = "shops", "cart", "shop"
 SOURCE = """
@@ -82,17 +94,88 @@ async def link_behind_offload(stage: Stage) -> None:
         for key in (CART, SHOP):
             await call(Kind.CREATE, key)
         await call(Kind.SEND, CART, "enter", shop=SHOP)
-        while not offloads:
-            await stage.write(KEYS[:1])  # a document is cold once a later base is old enough
-            await stage.housekeep()
+        await _idle_until(stage, lambda: bool(offloads))
     stage.stall_uploads(*world.names, prefix=BASES)  # the restore must replay the offload
     with patch.object(Links, "take", offload_with_update):
         await call(Kind.SEND, SHOP, "raise_price")
         await until(lambda: not offloads)
     await call(Kind.SEND, CART, "buy")
     before = (await call(Kind.READ, CART))["paid"]
-    await stage.ship()
-    stage.destroy_all()
-    await stage.let_operator_work(lambda: any(node.up for node in world.machines.existing))
+    await _restore(stage)
     if (after := (await call(Kind.READ, CART))["paid"]) != before:
         raise Violation("states", f"a document had paid {before}, but has paid {after} after a restore")
+
+
+async def heal_of_cold_document(stage: Stage) -> None:
+    """A replica is outvoted after its document was offloaded. All nodes are destroyed before the document is healed.
+
+    In between, a new leader that has no report acknowledges a command for the old epoch. A restored cluster would reject that
+    command if it ran a heal that the stub rejected.
+    """
+    world, traffic, name = stage.world, stage.traffic, (divergence.SPACE, KEY)
+    queue = DivergenceDetector._queue
+
+    def examine(core: NodeCore, now_ms: float) -> None:
+        replica = core.replicas[FIRST]
+        queue(core.divergences, replica, core.divergences._state_of(replica), name)
+
+    with patch.object(DivergenceDetector, "_queue", lambda *_: None):
+        await _diverge(stage, N3, informed=False)
+        stage.ignore_verdicts(N2)
+        leader = world.nodes[N1]
+        await _idle_until(stage, lambda: leader.core.replicas[FIRST].cache.is_shelved(*name))
+        stage.stall_uploads(*world.names, prefix=BASES)  # the restore must replay what follows
+        await stage.elect(FIRST, N1)
+        leader.ask(examine)
+        await until(lambda: any(each.right for each in leader.core.divergences.reports.all()))
+        await until(lambda: not leader.core.replicas[FIRST].cache.is_shelved(*name))
+        await stage.elect(FIRST, N2)
+        read = Operation(0, Kind.READ, *name, CLIENT)
+        epoch = world.nodes[N2].core.replicas[FIRST].cache.get(*name).epoch
+        payload = msgspec.json.encode({"number": traffic.next_number(), "seen": "between"})
+        edit = Operation(0, Kind.SEND, *name, CLIENT, "note", payload)
+        edit.pin, edit.pin_is_exact = epoch, 1
+        await traffic.insist(edit)
+        await _restore(stage)
+    if "between" not in msgspec.json.decode((await traffic.insist(read)).payload)["sights"]:
+        raise Violation("losses", f"a restore has lost a command that {divergence.SPACE}/{KEY} acknowledged before its heal")
+
+
+async def pack_under_mount_point(stage: Stage) -> None:
+    """The archive is unmounted while packs are written and read back, and is mounted at every periodic check of its id."""
+    world = stage.world
+    bare = SimulatedStore(Bucket(world)).of(world.machines.cluster.hex())
+    create, read, reads = Stores._create, Stores._read, []
+
+    def create_unmounted(stores: Stores, node: SimulatedNode, life: int, store: ObjectStore, name: str, body: bytes) -> None:
+        create(stores, node, life, bare if name.startswith(PACKS) else store, name, body)
+
+    def read_unmounted(stores: Stores, node: SimulatedNode, life: int, store: ObjectStore, download: Download) -> None:
+        if download.name in bare.names(PACKS):
+            reads.append(download)
+            store = bare
+        read(stores, node, life, store, download)
+
+    with patch.object(Stores, "_create", create_unmounted), patch.object(Stores, "_read", read_unmounted):
+        await stage.write()
+        await _idle_until(stage, lambda: bool(reads))
+        await stage.ship()
+    for node in world.machines.existing:
+        for replica in node.core.replicas.values():
+            needed = packs_of([body for _, body in replica.stored.read(replica.cache.generation, b"", 1 << 30)])
+            if hidden := needed.intersection(bare.names(PACKS)):
+                raise Violation("losses", f"{node.name} has replaced a document by a stub, but the archive lacks {min(hidden)}")
+
+
+async def _idle_until(stage: Stage, done: Callable[[], bool]) -> None:
+    """Let all documents but one become cold, until `done` returns true."""
+    while not done():
+        await stage.write(KEYS[:1])  # a document is cold once a later base is old enough
+        await stage.housekeep()
+
+
+async def _restore(stage: Stage) -> None:
+    """Archive all entries, destroy the cluster, and wait until the operator has restored it."""
+    await stage.ship()
+    stage.destroy_all()
+    await stage.let_operator_work(lambda: any(node.up for node in stage.world.machines.existing))
