@@ -7,8 +7,8 @@ that time.
 A pack whose upload takes hours is not used. The day in its name, which comes from the shard's monotonic time, therefore shows
 when documents began to depend on it. `cluster.archive.retention` relies on this.
 
-Invariant: a document is offloaded only after its pack was read back from the store, and only while all nodes of its shard use
-this archive, because any of them may become the leader.
+Invariant: a document is offloaded only after its pack was read back from a store with this archive's id, and only while all
+nodes of its shard use this archive, because any of them may become the leader.
 """
 
 from __future__ import annotations
@@ -20,15 +20,16 @@ from functools import partial
 from typing import Final
 
 from cluster.archive.bases import LastRow, Records
-from cluster.archive.names import pack_name
-from cluster.archive.objects import Download, Upload
+from cluster.archive.identity import decode_identity, located
+from cluster.archive.names import IDENTITY, pack_name
+from cluster.archive.objects import Download, Store, Upload
 from cluster.archive.packs import Pack, decode_pack, encode_pack
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.archiving.downloads import Downloads
 from cluster.core.archiving.uploads import Uploads
 from cluster.core.context import CoreContext
 from cluster.core.snapshot.rate_limit import TokenBucket
-from cluster.errors import StorageDamaged
+from cluster.errors import StorageDamaged, Unavailable
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId, Term
 from cluster.shard.apply.shelving import RECORD_BYTES_MAX, shelve_command
 from cluster.shard.archived import last_before
@@ -103,6 +104,7 @@ class Packer:
         self._context = context
         self._boot = boot
         self._cluster = context.cluster_id.hex()
+        self._address = config.address
         self._uploads = uploads
         self._downloads = downloads
         self._shares_archive = shares_archive
@@ -228,8 +230,24 @@ class Packer:
         self._uploads.add(upload, lambda now_ms: self._read_back(search, name, pack))
 
     def _read_back(self, search: _Search, name: str, pack: Pack) -> None:
-        download = Download(name, lambda body: decode_pack(name, body, self._cluster))
-        self._downloads.add(download, partial(self._shelve, search, name, pack))
+        assert search.replica.archive is not None, "archiving is on"
+        read = partial(self._read_pack, name, search.replica.archive.archived.archive)
+        self._downloads.add(Download.query(name, read), partial(self._shelve, search, name, pack))
+
+    def _read_pack(self, name: str, archive: bytes, store: Store) -> Pack:
+        """Read a pack from the archive with the id `archive`. This may run in a thread. Raises ArchiveDamaged or Unavailable.
+
+        The store can change between two periodic checks, as when a directory is unmounted. The id is read both before and
+        after the pack, because the archive may disappear or return at any point.
+        """
+        self._check_archive(archive, store)
+        body = store.read(name)
+        self._check_archive(archive, store)
+        return decode_pack(name, body, self._cluster)
+
+    def _check_archive(self, archive: bytes, store: Store) -> None:
+        if located(decode_identity(self._cluster, store.read(IDENTITY)), self._address) != archive:
+            raise Unavailable("the store holds a different archive")
 
     def _shelve(self, search: _Search, name: str, pack: Pack, there: Pack | Exception, now_ms: float) -> None:
         """If the pack was read back intact, propose to offload those of its documents that are still idle."""

@@ -9,7 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.archive.names import DAY_MS, PACKS, day_of
+from cluster.archive.names import DAY_MS, IDENTITY, PACKS, day_of
+from cluster.archive.objects import Download
 from cluster.core import old_history
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.archiving.fetching import PATIENCE_MS
@@ -247,6 +248,40 @@ def test_a_document_stays_on_the_disks_until_its_pack_can_be_read() -> None:
     assert store.names(PACKS)
     assert not is_shelved(world, "a")
     assert client.call(Kind.SEND, "a", "add", {"amount": 1}).failure is None
+
+
+@pytest.mark.parametrize("lacks_id", ["before", "after"])
+def test_a_document_stays_on_the_disks_if_the_store_changes_while_its_pack_is_read(
+    lacks_id: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world, store, _ = started(COLD)
+    content = store._content
+
+    def from_changing_store(wanted: Download) -> object:
+        if not wanted.name.startswith(PACKS) or wanted.name not in store.objects:
+            return content(wanted)
+        phase = "before"
+
+        def read(name: str) -> bytes:
+            nonlocal phase
+            if name != IDENTITY:
+                phase = "after"
+            elif phase == lacks_id:
+                raise Unavailable("the store has no id")
+            return store.read(name)
+
+        try:
+            return wanted.read(SimpleNamespace(read=read))
+        except Unavailable as error:
+            return error
+
+    monkeypatch.setattr(store, "_content", from_changing_store)
+    store.run(3 * COLD_MS)
+    assert store.names(PACKS)
+    assert not is_shelved(world, "a")
+    monkeypatch.setattr(store, "_content", content)
+    store.run(2 * COLD_MS)
+    assert is_shelved(world, "a")
 
 
 def test_nothing_is_left_to_the_archive_while_a_node_has_none_and_could_lead() -> None:
