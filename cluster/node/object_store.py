@@ -87,6 +87,7 @@ class ObjectStore:
         self._cluster = cluster
         self._keys = keys
         self._root = _folder(url)
+        self._was_mounted = False
         self._library: Any = None if self._root is not None else _library()
         self._remote = None if self._root is not None else _open(self._library, url, credentials)
 
@@ -267,11 +268,18 @@ class ObjectStore:
         return f"{self._cluster}/{name}"
 
     def _client(self) -> Any:
-        """Return the store. A local root is checked on every call and never created, because it may be unmounted."""
+        """Return the store. A local root is checked on every call and never created, because it may be unmounted.
+
+        An unmounted mount point looks like an emptied archive, which the nodes would refill and offload documents to.
+        """
         if self._root is None:
             return self._remote
         if not self._root.is_dir():
             raise self._unavailable(FileNotFoundError("the directory does not exist"))
+        if os.path.ismount(os.path.realpath(self._root)):
+            self._was_mounted = True
+        elif self._was_mounted:
+            raise self._unavailable(OSError("the directory is no longer mounted; mount it, or restart to use it as it is"))
         return FolderStore(self._root)
 
     def _make_durable(self, name: str) -> None:

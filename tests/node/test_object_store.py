@@ -228,6 +228,19 @@ def test_a_folder_that_is_not_there_is_never_made(tmp_path):
     assert store.create("a", b"") is Created.NEW
 
 
+def test_an_unmounted_folder_is_not_taken_for_an_empty_archive(tmp_path, monkeypatch):
+    mounts = {str(tmp_path.resolve())}
+    monkeypatch.setattr(os.path, "ismount", mounts.__contains__)
+    store = ObjectStore(str(tmp_path), "c1")
+    assert not store.has("a")
+    mount = mounts.pop()
+    for call in (lambda: store.create("a", b""), lambda: store.read("a")):
+        with pytest.raises(Unavailable, match="no longer mounted"):
+            call()
+    mounts.add(mount)
+    assert store.create("a", b"") is Created.NEW
+
+
 def test_an_unreadable_folder_is_not_taken_for_an_empty_one(tmp_path):
     (tmp_path / "c1").symlink_to("c1")
     with pytest.raises(Unavailable, match="symbolic links"):
