@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from cluster.core.containment import WorkFor
 from cluster.core.divergence.comparison import Comparison, Examination, ShardComparison, ask_to_recount, recount
 from cluster.core.divergence.follower import FollowerComparer
-from cluster.core.divergence.new_epoch import plan_epoch
+from cluster.core.divergence.new_epoch import is_cold, plan_epoch
 from cluster.core.divergence.reports import DivergenceReports
 from cluster.errors import ApplyHalted, CodeMissing, StorageDamaged
 from cluster.ids import DocumentId, LogIndex, Name, NodeId, ReplicaId, ShardId, Term
@@ -333,7 +333,8 @@ class DivergenceDetector:
         """Raise the epoch and then repair the other replicas, given that a majority has the chain `right`.
 
         A leader in the minority also proposes the new epoch, so that its successor has it in the log before serving, even if
-        the report arrives late.
+        the report arrives late. A cold document is reloaded first, because its stub would reject a heal that a restored cluster
+        would run.
         """
         plan = plan_epoch(replica, report, examined.answers.values(), right)
         if plan.freezes:
@@ -342,7 +343,11 @@ class DivergenceDetector:
         if plan.heal is not None:
             report = replace(report, next_epoch=None)
         self.reports.publish(replica, report, turn)
-        entry = None if plan.heal is None else replica.request_tracker.propose_now([plan.heal], now_ms, turn)
+        entry = None
+        if plan.heal is not None and is_cold(replica, examined.name, examined.answers.values(), right):
+            replica.cache.want(examined.name)
+        elif plan.heal is not None:
+            entry = replica.request_tracker.propose_now([plan.heal], now_ms, turn)
         agreeing = [peer for peer, answer in examined.answers.items() if answer.chain == right]
         if right != replica.cache.get(*examined.name).chain:
             self._resign(replica, state, agreeing, report, now_ms, turn)
@@ -365,7 +370,7 @@ class DivergenceDetector:
         replica.cache.doubt_yields = False
         live = replica.cache.get(*examined.name)
         if live.chain == examined.superseded:
-            state.set_aside(examined)  # the heal was rejected because the document is cold and must be loaded first
+            state.set_aside(examined)  # the heal has not run, so the epoch is not raised yet
             return
         report = replace(self.reports.open[(replica.id, examined.name)], next_epoch=live.epoch)
         self.reports.publish(replica, report, turn)

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from cluster.ids import SYSTEM_SHARD
+from cluster.ids import SYSTEM_SHARD, Name
 from cluster.shard.apply import heals, thaws
 from cluster.shard.messages.divergence import Divergence, EvidenceReply
-from cluster.shard.model.document import decode_head, decode_record
+from cluster.shard.model.document import STUB_FORMAT, decode_head, decode_record
 from cluster.shard.model.entries import RULES, LogCommand
 from cluster.shard.replica import ShardReplica
 
@@ -27,6 +27,17 @@ class EpochPlan(NamedTuple):
 
     heal: LogCommand | None = None
     freezes: bool = False
+
+
+def is_cold(replica: ShardReplica, name: Name, answers: Iterable[EvidenceReply], right: bytes) -> bool:
+    """Whether a heal that is logged now would reach a stub on the majority. Raises CodeMissing or StorageDamaged.
+
+    right: the majority's chain.
+    """
+    live = replica.cache.get(*name)
+    if live.chain == right:
+        return bool(live.pack) or name in replica.cache.shelving
+    return any(answer.chain == right and decode_head(answer.record).format == STUB_FORMAT for answer in answers)
 
 
 def plan_epoch(replica: ShardReplica, report: Divergence, answers: Iterable[EvidenceReply], right: bytes) -> EpochPlan:
