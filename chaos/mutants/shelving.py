@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import COLD_DOCUMENTS
+from chaos.mutants.reach import COLD_DOCUMENTS, in_episode
 from cluster.archive.names import PACKS
 from cluster.archive.objects import Upload
 from cluster.archive.packs import Pack
 from cluster.core.archiving.packing import Packer, _Search
 from cluster.core.archiving.uploads import Uploads
+from cluster.core.divergence import detector
 from cluster.documents.runtime import Program
 from cluster.session.table import SessionTable
 from cluster.shard.apply import shelving
@@ -35,6 +36,16 @@ def shelved_before_the_pack_arrives(patch: Patch) -> None:
 
     original = patch.set(Uploads, "add", add)
     patch.set(Packer, "_read_back", read_back)
+
+
+@mutant("a pack is read back from a store that is not the archive", in_episode("pack-under-mount-point"), checker="losses")
+def pack_read_from_any_store(patch: Patch) -> None:
+    patch.set(Packer, "_check_archive", lambda *arguments: None)
+
+
+@mutant("a heal is logged for a cold document", in_episode("heal-of-cold-document"), checker="losses")
+def heal_reaches_stub(patch: Patch) -> None:
+    patch.set(detector, "is_cold", lambda *arguments: False)
 
 
 @mutant("documents come back without their sessions", COLD_DOCUMENTS)
