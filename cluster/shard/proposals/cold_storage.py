@@ -9,7 +9,7 @@ Invariant: every queued operation receives exactly one reply. Operations on the 
 
 Invariant: no command that would change a document is logged between its offload and its reload, because the stub would reject
 it and a restored cluster would run it. `RequestTracker` proposes these commands last in their batch, and starts no other batch
-until they are applied. From then on, the batcher and the leader's tasks see the stub. Heals are the exception.
+until they are applied. From then on, the batcher and the leader's tasks see the stub.
 """
 
 from __future__ import annotations
