@@ -84,6 +84,24 @@ async def lost_log_of_lost_child(stage: Stage) -> None:
     await check_outlasts_notice(stage, N1, as_reserve=True)
 
 
+async def snapshot_over_lost_child(stage: Stage) -> None:
+    """N1 misses a split, but stays a member. It restarts when the child is lost, and the parent sends it a snapshot."""
+    node = stage.world.nodes[N1]
+    await _fill_first(stage, N2)
+    await stage.housekeep()  # N1 has synced all commands
+    stage.partition(N1)
+    behind = node.core.replicas[FIRST].raft.last_index
+    await _lose_child(stage, stopped=N1)
+    while (await stage.leader(FIRST)).core.replicas[FIRST].raft.snapshot.index <= behind:
+        await stage.write(stage.keys_in(FIRST))
+        (await stage.leader(FIRST)).ask(lambda core, now_ms: core.replicas[FIRST].cut_old_log(now_ms, core._turn))
+    node.restart()
+    await until(lambda: node.up and FIRST in node.core.replicas and node.core.replicas[FIRST].cache.interval[1] == MIDDLE)
+    await check_outlasts_notice(stage, N1, as_reserve=True)
+    if (await stage.dry_run(N5, only=frozenset())).dead:
+        raise Violation("losses", f"a recovery does not use the reserve on {N1}")
+
+
 async def _fill_first(stage: Stage, leader: NodeId) -> None:
     for shard in (SYSTEM_SHARD, FIRST):
         await stage.elect(shard, leader)
@@ -100,8 +118,8 @@ async def _replace_stopped_voter(stage: Stage) -> None:
     stage.world.nodes[N1].kill(1.0)
 
 
-async def _lose_child(stage: Stage) -> None:
-    """Split the first shard, make N5 the only node of the child, and destroy that node."""
+async def _lose_child(stage: Stage, stopped: NodeId | None = None) -> None:
+    """Split the first shard, make N5 the only node of the child, and destroy that node. `stopped` is killed just before."""
     child = await stage.split(FIRST, MIDDLE)
     await stage.move(child, N3, N5)
     await stage.elect(child, N5)
@@ -117,6 +135,8 @@ async def _lose_child(stage: Stage) -> None:
         node.ask(shrink)
         await stage.housekeep()
     await stage.housekeep()  # the other nodes have erased the child
+    if stopped is not None:
+        stage.world.nodes[stopped].kill(1.0)
     stage.destroy(N5)
 
 
