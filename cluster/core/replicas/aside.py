@@ -98,6 +98,10 @@ class ReservesAside:
         """Whether a copy in either direction is in progress."""
         return shard in self._moving
 
+    def is_stalled(self, shard: ShardId) -> bool:
+        """Whether a replica is suspended for a copy that a full disk has paused."""
+        return shard in self._held.suspended and bool(self._files.no_room)
+
     def is_returning(self, shard: ShardId) -> bool:
         """Whether a reserve is being copied back to the shard's keys, in which case no replica may be created."""
         return shard in self._moving and self._held.aside[shard].phase is Phase.RETURNING

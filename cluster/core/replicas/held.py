@@ -50,6 +50,7 @@ class HeldReplicas:
         self._schedule = context.schedule
         self._turn = context.turn
         self._transfers = transfers
+        self.guard_narrowing = transfers.guard_narrowing
         self._outbox = outbox
         self._document_streams = document_streams
         self.records = records

@@ -16,6 +16,9 @@ If the node is invited to the shard again, the reserve is set aside for the new 
 A recovery also deletes a part of its source, if that predates a split whose child continues from another source. The source
 is first copied aside as a reserve, even if the child is healthy: a halt can delay the deletion until the child is lost.
 
+A snapshot likewise deletes a part of a replica that has missed a split. It waits until the split-off shards confirm their
+copies, or else until the replica is copied aside.
+
 Invariant: a reserve is kept until the documents of its range and their command history have a second copy: either the voters
 confirm that for all of it (`cluster.core.replicas.second_copies`), or this node's new replica has everything up to the
 recovery. A shard that has only one voter by design needs no second copy.
@@ -24,6 +27,7 @@ recovery. A shard that has only one voter by design needs no second copy.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 
 from msgspec.structs import replace
@@ -45,6 +49,27 @@ from cluster.shardmap.map import Shard
 NO_REPLICA = ReplicaId(0)
 _RECOVERED = "it was removed by a recovery"
 _REPLACED = "it was removed from its shard"
+_NARROWED = "a snapshot has replaced it"
+
+CONFIRM_ROUNDS = 2
+"""The number of housekeeping rounds for which a narrower snapshot awaits confirmations before its replica is copied aside."""
+
+RETRY_ROUNDS = 60
+"""The number of housekeeping rounds after which a copy that has filled the disk is tried again."""
+
+
+@dataclass(slots=True)
+class _Narrowing:
+    """A replica that is receiving a snapshot without its hashes from `end` onward.
+
+    rounds: the housekeeping rounds that remain before the replica is copied aside.
+    copied: the term and index of its last entry when it was copied. A corrupt copy cannot tell.
+    """
+
+    replica: ReplicaId
+    end: int
+    rounds: int = CONFIRM_ROUNDS
+    copied: tuple[Term, LogIndex] | None = None
 
 
 class Reserves:
@@ -60,6 +85,8 @@ class Reserves:
         self._held = held
         self._aside = aside
         self._second_copies = second_copies
+        self._narrowing: dict[ShardId, _Narrowing] = {}
+        held.guard_narrowing(self.may_narrow)
 
     def keep(self, shard: ShardId, term: Term, *, is_vouched_for: bool) -> bool:
         """Turn a running or lost replica that was removed by `term` into a reserve, if one is needed.
@@ -126,15 +153,64 @@ class Reserves:
         still needed is not displaced either, which the plan has told the operator.
         """
         record, replica = self._held.records[shard], self._replicas[shard]
-        raft, copied = replica.raft, self._aside.salvage(shard)
-        is_faulty = replica.health.damaged or replica.health.diverged
-        if _is_empty(replica) or (is_faulty and copied is not None):  # a faulty copy displaces no earlier one
+        copied = self._aside.salvage(shard)
+        if _is_empty(replica) or (_is_faulty(replica) and copied is not None):  # a faulty copy displaces no earlier one
             return
         if self._all_in(end, record.shard.end, self._is_local) or self.is_aside_needed(shard, record.shard.end):
             return
-        log_end = raft.term_of(raft.last_index), raft.last_index
-        if not isinstance(copied, Salvage) or (copied.last_term, copied.last_index) != log_end:
+        if not isinstance(copied, Salvage) or (copied.last_term, copied.last_index) != _log_end(replica):
             self._aside.copy_aside(_reserve_of(record, replica, term, _RECOVERED))
+
+    def may_narrow(self, replica: ShardReplica, end: int) -> bool:
+        """Return whether a snapshot may delete a replica's hashes from `end` onward. If not, start to make that safe."""
+        if _is_empty(replica):
+            return True
+        waiting = self._narrowing.setdefault(replica.id, _Narrowing(replica.replica, end))
+        waiting.end = end
+        self._second_copies.ask_also(self._split_off(replica.id, end))
+        return self._outlives_snapshot(replica, waiting)
+
+    def _split_off(self, shard: ShardId, end: int) -> tuple[Shard, ...]:
+        return self._router.map.starting_in(end, self._held.records[shard].shard.end)
+
+    def _outlives_snapshot(self, replica: ShardReplica, waiting: _Narrowing) -> bool:
+        """Whether the hashes that a snapshot deletes are in the split-off shards, or in a reserve that is as recent."""
+        record = self._held.records[replica.id]
+        reserve = _reserve_of(record, replica, replica.raft.term, _NARROWED)
+        if self._all_in(waiting.end, record.shard.end, partial(self._is_spare, reserve)):
+            return True
+        copied = self._aside.salvage(replica.id)
+        if copied is None or (aside := self._held.aside[replica.id].reserve).shard.end < record.shard.end:
+            return False
+        is_own = (aside.lost, aside.shard.end) == (record.replica, record.shard.end)
+        if is_own and (_is_faulty(replica) or waiting.copied == _log_end(replica)):  # a faulty copy displaces no earlier one
+            return True
+        return isinstance(copied, Salvage) and (copied.last_term, copied.last_index) >= _log_end(replica)
+
+    def _prepare_narrowing(self, shard: ShardId, waiting: _Narrowing) -> None:
+        """Copy a replica aside if its snapshot has waited in vain."""
+        record, replica, aside = self._held.records[shard], self._replicas.get(shard), self._held.aside.get(shard)
+        if replica is None and record.replica == waiting.replica:
+            if self._aside.is_stalled(shard) and aside is not None and aside.reserve.why == _NARROWED:
+                self._aside.erase(shard)  # the replica resumes, and a confirmation needs no disk space
+                waiting.rounds, waiting.copied = RETRY_ROUNDS, None
+        elif replica is None or replica.replica != waiting.replica or not _awaits_snapshot(replica, waiting.end):
+            del self._narrowing[shard]
+        elif not self._outlives_snapshot(replica, waiting):
+            waiting.rounds -= 1
+            if waiting.rounds <= 0 and self._may_copy(replica):
+                waiting.copied = _log_end(replica)
+                self._aside.copy_aside(_reserve_of(record, replica, replica.raft.term, _NARROWED))
+
+    def _may_copy(self, replica: ShardReplica) -> bool:
+        """Whether a replica can be copied aside now. It displaces only an earlier copy of itself that it supersedes."""
+        if replica.health.no_room or self._is_in_handover(replica.id):
+            return False
+        aside = self._held.aside.get(replica.id)
+        if aside is None:
+            return True
+        is_earlier = aside.reserve.lost == replica.replica and not _is_faulty(replica)
+        return is_earlier and not self.is_aside_needed(replica.id, replica.cache.interval[1])
 
     def delays_split(self, parent: ShardReplica, staging: SplitStaging) -> bool:
         """Copy a parent aside before it splits beside a corrupt reserve of the child. Returns whether the split must wait.
@@ -164,7 +240,7 @@ class Reserves:
         return self._is_local(shard) or self._has_second_copy(reserve, shard)
 
     def _has_second_copy(self, reserve: Held, shard: Shard) -> bool:
-        is_enough = self._has_second_voter(shard) or (reserve.why == _REPLACED and self._is_alone_by_design(shard))
+        is_enough = self._has_second_voter(shard) or (reserve.why in (_REPLACED, _NARROWED) and self._is_alone_by_design(shard))
         return is_enough and self._second_copies.is_confirmed(shard)
 
     def _is_alone_by_design(self, shard: Shard) -> bool:
@@ -177,7 +253,7 @@ class Reserves:
         return replica is not None and replica.serves and not (is_unsettled(replica) or replica.stored.expects_history)
 
     def release(self) -> None:
-        """Erase the reserves that are no longer needed. Called in each housekeeping round."""
+        """Erase unneeded reserves, and make those that snapshots need. Called in each housekeeping round."""
         for shard, record in list(self._held.reserves.items()):
             if self._is_replicated(record):
                 self._held.erase_reserve(shard)
@@ -187,7 +263,10 @@ class Reserves:
                 continue  # it may be the second voter
             if each.phase is Phase.ASIDE and (self._is_rebuilt(each.reserve) or self._is_replicated(each.reserve)):
                 self._aside.erase(shard)
-        self._second_copies.ask(each for was in self._held.reserved for each in self._heirs(was))
+        for shard, waiting in list(self._narrowing.items()):
+            self._prepare_narrowing(shard, waiting)
+        split_off = [each for shard, waiting in self._narrowing.items() for each in self._split_off(shard, waiting.end)]
+        self._second_copies.ask([*split_off, *[each for was in self._held.reserved for each in self._heirs(was)]])
 
     def _is_rebuilt(self, reserve: Held) -> bool:
         """Whether the new local replica has the reserve's whole range with its history, and has applied the recovery."""
@@ -196,6 +275,8 @@ class Reserves:
             return False
         if replica.replica not in members_of(replica.raft.configuration):
             return False  # it was revived or split off again, so it may be older than the reserve
+        if reserve.why == _NARROWED and replica.replica == reserve.lost:
+            return False  # it is the original, which a snapshot is about to narrow
         if not self._is_mapped(replica):
             return False  # later metadata may reveal that the recovery has missed this node
         is_recovered = not skips_terms(replica.raft.term_of(replica.raft.last_index), reserve.term)
@@ -210,7 +291,10 @@ class Reserves:
     def _is_replicated(self, reserve: Held) -> bool:
         """Whether the shard, and every shard split off it since, has a second voter with a complete copy."""
         own, original = self._router.map.get(reserve.shard.shard), self._held.records[reserve.shard.shard]
-        if original.replica == reserve.lost:
+        if reserve.why == _NARROWED:  # it may go before the snapshot is installed, which may need its disk space
+            if own is not None and own.end >= reserve.shard.end and original.replica == reserve.lost:
+                return False  # the map predates the split
+        elif original.replica == reserve.lost:
             if original.shard.end == reserve.shard.end:
                 return False  # the replica that was copied has yet to be recovered or to split
         elif own is not None and any(place.replica == reserve.lost for place in own.replicas):
@@ -238,6 +322,20 @@ def _reserve_of(record: Held, replica: ShardReplica | None, term: Term, why: str
     """Return the record of a running or lost replica as a reserve."""
     lost, halted = record.replica or record.lost, LogIndex(0) if replica is None else halted_at(replica)
     return replace(record, replica=NO_REPLICA, term=max(record.term, term), lost=lost, why=why, reserve=True, halted_at=halted)
+
+
+def _awaits_snapshot(replica: ShardReplica, end: int) -> bool:
+    """Whether a replica has begun to receive a snapshot, and still has hashes from `end` onward."""
+    may_install = not (replica.leads or replica.health.failed)
+    return may_install and replica.stored.partial is not None and end < replica.cache.interval[1]
+
+
+def _log_end(replica: ShardReplica) -> tuple[Term, LogIndex]:
+    return replica.raft.term_of(replica.raft.last_index), replica.raft.last_index
+
+
+def _is_faulty(replica: ShardReplica) -> bool:
+    return bool(replica.health.damaged or replica.health.diverged)
 
 
 def _is_empty(replica: ShardReplica) -> bool:

@@ -31,12 +31,17 @@ class SecondCopies:
 
     def ask(self, shards: Iterable[Shard]) -> None:
         """Discard all responses, and query the voters of these shards."""
+        self._replies = {}
+        self.ask_also(shards)
+
+    def ask_also(self, shards: Iterable[Shard]) -> None:
+        """Query the voters of these shards, unless they have been queried in this round."""
         context = self._context
-        self._replies = {each: None for shard in shards for each in _queries(shard)} if self._may_ask else {}
-        for node, query in self._replies:
-            if node == context.node:
-                self._replies[node, query] = self._reply_to(query)
-            elif node in context.connected:
+        for node, query in [each for shard in shards for each in _queries(shard)] if self._may_ask else ():
+            if (node, query) in self._replies:
+                continue
+            self._replies[node, query] = self._reply_to(query) if node == context.node else None
+            if node != context.node and node in context.connected:
                 context.turn.send_now(node, query)
 
     def is_confirmed(self, shard: Shard) -> bool:

@@ -5,16 +5,19 @@ even from a different leader. This is safe because every checkpoint, from any se
 and replay skips the entries that a checkpoint already includes. The sender's log only has to reach back to that index.
 
 Invariant: each chunk is stored once, in name order. The next one is requested only after the previous one is durable.
+
+A snapshot from after a split deletes the replica's copy of the split-off range, which may be the last one. It is installed only
+once the node's reserves allow that (`cluster.core.replicas.reserves`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from cluster.core.containment import WorkFor
 from cluster.core.snapshot.rate_limit import AdaptiveTimeout
-from cluster.core.snapshot.sender import TRANSFERS_MAX, decode_end
+from cluster.core.snapshot.sender import TRANSFERS_MAX, SnapshotEnd, decode_end
 from cluster.errors import InvalidName
 from cluster.ids import NodeId, ReplicaId, ShardId
 from cluster.raft.events import SnapshotInstalled
@@ -39,6 +42,9 @@ REPEATS_MAX = 6
 PATIENCES_MAX = 4
 """The maximum interval between two requests, as a multiple of `patience_ms`."""
 
+MayNarrow = Callable[[ShardReplica, int], bool]
+"""Returns whether a replica may delete its hashes from the given one onward. If not, it starts to make that safe."""
+
 
 @dataclass(slots=True)
 class _Incoming:
@@ -57,6 +63,7 @@ class SnapshotReceiver:
     """Receives and installs snapshots for all replicas of one node.
 
     installed: the number of snapshots installed.
+    may_narrow: set by the node's reserves.
     patience_ms: the initial timeout after which a chunk is requested again, about one election timeout.
     """
 
@@ -64,6 +71,7 @@ class SnapshotReceiver:
         self._patience_ms = patience_ms
         self._incoming: dict[ShardId, _Incoming] = {}
         self.installed = 0
+        self.may_narrow: MayNarrow = lambda replica, end: False
 
     @property
     def deadline_ms(self) -> float:
@@ -136,8 +144,14 @@ class SnapshotReceiver:
         except InvalidName:
             self._finish(replica, chunk, False, turn)
             return
-        if chunk.end:
-            done = self._install(replica, chunk, now_ms, turn)
+        end = decode_end(chunk.end) if chunk.end else None
+        whole_until = _whole_until(replica, end)
+        # Asking at every chunk lets the answer arrive during the transfer.
+        is_safe = whole_until == replica.cache.interval[1] or self.may_narrow(replica, whole_until)
+        if end is not None and not is_safe:
+            incoming.patience.asked(now_ms, again=False)  # `tick` requests the last chunk again
+        elif chunk.end:
+            done = end is not None and self._install(replica, chunk, end, now_ms, turn)
             if not done:
                 replica.stored.give_up(turn)
             self._finish(replica, chunk, done, turn)
@@ -146,16 +160,17 @@ class SnapshotReceiver:
         else:
             self._finish(replica, chunk, False, turn)  # invalid chunk
 
-    def _install(self, replica: ShardReplica, chunk: SnapshotChunk, now_ms: float, turn: ReadyBuilder) -> bool:
+    def _install(
+        self, replica: ShardReplica, chunk: SnapshotChunk, end: SnapshotEnd, now_ms: float, turn: ReadyBuilder
+    ) -> bool:
         """Switch to the received state. Returns False, and changes nothing, if it no longer fits this replica.
 
         If the replica keeps its log, replay continues after the snapshot. The snapshot must then be no older than the applied
         state, and its last entry must be known to be committed.
         """
-        end = decode_end(chunk.end)
         partial = replica.stored.partial
         assert partial is not None, "a partial snapshot must exist"
-        if end is None or end.meta.index != partial.point:
+        if end.meta.index != partial.point:
             return False
         resets = replica.raft.needs_snapshot(end.meta)
         if not resets and not replica.wants_snapshot:
@@ -164,8 +179,7 @@ class SnapshotReceiver:
         if not resets and not replica.snapshot_index_min <= end.meta.index <= replica.raft.commit_index:
             return False
         start, ends = replica.cache.interval
-        # an earlier sender may have applied a split that this one has not
-        whole_until = min(end.end, partial.interval_end or end.end)
+        whole_until = _whole_until(replica, end)
         if end.start != start or whole_until < start:
             return False
         replica.install(end.meta, ShardMetadata(end.now_ms), resets_log=resets, now_ms=now_ms, turn=turn)
@@ -221,6 +235,13 @@ class SnapshotReceiver:
                 turn.send_bulk(leader, SnapshotRequest(replica.id, replica.replica))
         elif partial is not None and partial.point <= replica.raft.commit_index:
             replica.stored.give_up(turn)  # the replica has received these entries through its log
+
+
+def _whole_until(replica: ShardReplica, end: SnapshotEnd | None) -> int:
+    """Return where a replica's range ends after its snapshot. Any of the senders may have applied a split."""
+    partial, own = replica.stored.partial, replica.cache.interval[1]
+    assert partial is not None, "a partial snapshot must exist"
+    return min(own, partial.interval_end or own, own if end is None else end.end)
 
 
 def _may_install(replica: ShardReplica) -> bool:

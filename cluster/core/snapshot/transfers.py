@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from cluster.core.containment import WorkFor
 from cluster.core.snapshot.history import HistoryPuller
 from cluster.core.snapshot.rate_limit import TokenBucket
-from cluster.core.snapshot.receiver import SnapshotReceiver
+from cluster.core.snapshot.receiver import MayNarrow, SnapshotReceiver
 from cluster.core.snapshot.sender import CHUNK_BYTES, SnapshotSender
 from cluster.empty import NO_ITEMS
 from cluster.errors import InvalidRequest
@@ -86,6 +86,10 @@ class Transfers:
     def sent_bytes(self) -> int:
         """The total bytes of snapshots and history that this node has sent."""
         return self._bucket.charged
+
+    def guard_narrowing(self, may_narrow: MayNarrow) -> None:
+        """Set the check that a snapshot must pass if it is narrower than the replica that it replaces."""
+        self._receiving.may_narrow = may_narrow
 
     def taken_ms(self, now_ms: float) -> float:
         """Return when another node last made progress on a snapshot from this node."""

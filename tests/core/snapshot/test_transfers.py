@@ -500,7 +500,7 @@ def test_a_snapshot_that_goes_on_with_a_leader_before_the_split_loses_no_documen
     world.run(10)
     first.crash()
     tap.loses = lambda chunk: False
-    world.run_until(lambda: late.core.replicas[SHARD].cache.generation > 0, within_ms=60_000)
+    world.run_until(lambda: has_installed(late), within_ms=60_000)
     assert tap.senders[-1] == second.name
     assert max(tap.records.values()) == 1, "it went on, and did not begin again"
     second.core._splits._copy = copy
@@ -549,13 +549,18 @@ def test_a_replica_that_is_behind_a_split_takes_a_snapshot_from_before_it() -> N
     world.tell_system("split", {"shard": SHARD, "at": sorted(key_hash("tally", key) for key in KEYS)[len(KEYS) // 2]})
     world.run_until(lambda: child in first.core.replicas)
     tap.deaf, tap.loses = late.name, lambda chunk: False
-    world.run_until(lambda: replica.cache.generation > 0)
+    world.run_until(lambda: has_installed(late))
     first.crash()
-    leader = second.core.replicas[SHARD]
+    replica, leader = late.core.replicas[SHARD], second.core.replicas[SHARD]
     world.run(10)
     tap.deaf = None
     assert replica.raft.last_index < leader.raft.snapshot.index
     world.run_until(lambda: leader.leads and leader.raft.commit_index == leader.raft.last_index)
+
+
+def has_installed(node: SimulatedNode) -> bool:
+    """Whether a node's replica has installed a snapshot. The replica is absent while it is copied aside."""
+    return SHARD in node.core.replicas and node.core.replicas[SHARD].cache.generation > 0
 
 
 def has_split(node: SimulatedNode, child: ShardId) -> bool:
