@@ -242,6 +242,11 @@ def lost_child_overlooked(patch: Patch) -> None:
     patch.set(Reserves, "_heirs", lambda reserves, was: [reserves._router.map.shard(was.shard)])
 
 
+@mutant("a snapshot deletes a split-off range without a reserve", _in("snapshot-over-lost-child"), checker="losses")
+def snapshot_narrows_freely(patch: Patch) -> None:
+    patch.set(Reserves, "may_narrow", lambda *_: True)
+
+
 @mutant("any invitation erases a replica with a lost log", _in("lost-log-of-lost-child"), checker="losses")
 def any_invitation_erases(patch: Patch) -> None:
     patch.set(ReplicaLifecycle, "_is_lost_copy_needed", lambda *_: False)

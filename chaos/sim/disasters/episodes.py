@@ -878,6 +878,7 @@ _episode(nodes=4, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_voter
 _episode(nodes=4, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_voter_meets_lone_voter)
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_parent_of_lost_child)
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_of_lost_child)
+_episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.snapshot_over_lost_child)
 _episode(quiet=True, extra_ms=60_000.0)(unsurveyed_episodes.unknown_node_without_metadata)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
     ancestor_episodes.archive_ahead_of_unapplied_cession
