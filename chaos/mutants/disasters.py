@@ -242,6 +242,11 @@ def lost_child_overlooked(patch: Patch) -> None:
     patch.set(Reserves, "_heirs", lambda reserves, was: [reserves._router.map.shard(was.shard)])
 
 
+@mutant("a snapshot deletes a split-off range without a reserve", _in("snapshot-over-lost-child"), checker="losses")
+def snapshot_narrows_freely(patch: Patch) -> None:
+    patch.set(Reserves, "may_narrow", lambda *_: True)
+
+
 @mutant("a reserve is released before the recovery is known", _in("unknown-node-without-metadata"), checker="losses")
 def reserve_released_without_record(patch: Patch) -> None:
     patch.set(Reserves, "_is_mapped", lambda *_: True)
