@@ -10,12 +10,14 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.archive_episodes import FIRST, KEY, N1, N2, N3, run_retention_days_later
+from chaos.sim.disasters.copy_episodes import N4, N5, N6
 from chaos.sim.disasters.split_episodes import elect_and_archive
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import SPACE
 from cluster.archive.names import BASES, ERASED
 from cluster.ids import DocumentId
 from cluster.restore.restore import plan_restore
+from cluster.shardmap.hashing import key_hash
 
 if TYPE_CHECKING:
     from chaos.sim.disasters.stage import Stage
@@ -61,6 +63,44 @@ async def erasure_in_gap_shipped_again(stage: Stage) -> None:
     stage.resume_uploads(N2)
     await stage.complete_archive()
     await _restore_before_recovery(stage)
+
+
+async def erasure_shipped_again_by_child(stage: Stage) -> None:
+    """A child is recovered from a reserve of its parent, and ships the parent's erasure, which had fallen into a gap.
+
+    The reserve had halted before it applied the erasure. A restore targets a time between the erasure and the split.
+    """
+    await elect_and_archive(stage, system=N3)
+    stage.stall_uploads(N2)
+    await stage.write([KEY])
+    await stage.ship()  # so that the stalled upload does not contain the erasure
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(FIRST, [N1])
+    await stage.erase_history(KEY)
+    index = (await stage.leader(FIRST)).core.replicas[FIRST].applied
+    await until(lambda: stage.world.nodes[N1].core.replicas[FIRST].raft.last_index >= index)
+    stage.partition(N1)
+    await stage.cut_log(FIRST)
+    stage.resume_uploads(N2)
+    await stage.complete_archive()
+    await stage.write()
+    await stage.ship()
+    at_ms = stage.world.true_wall_ms
+    await stage.housekeep()
+    _expect_document(stage, at_ms)
+    await stage.write()  # a split has no timestamp, so only a command dates it after the target time
+    child = await stage.split(FIRST, key_hash(SPACE, KEY))
+    lost = N4, N5, N6
+    for leaving, joining in zip((N1, N2, N3), lost, strict=True):
+        await stage.move(child, leaving, joining)
+    await stage.move(FIRST, N1, N4)
+    stage.destroy(*lost)
+    await until(lambda: FIRST in stage.world.nodes[N1].core.recovery.reserved)
+    stage.remove_cause(number)
+    await stage.recover()
+    await stage.write()
+    await stage.ship()
+    _expect_document(stage, at_ms)
 
 
 async def expired_erasure_after_restart(stage: Stage) -> None:
