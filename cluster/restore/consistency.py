@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from datetime import UTC, datetime
 from functools import partial
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from cluster.archive.names import DAY_MS, parse_log_name
 from cluster.errors import ArchiveDamaged
@@ -22,6 +22,7 @@ from cluster.ids import SYSTEM_SHARD, LogIndex, ShardId
 from cluster.restore.catalog import Archive, Catalog
 from cluster.restore.cut import Cut, Log, newest_cut
 from cluster.restore.erased import last_history_erasure
+from cluster.restore.forks import CLOCK_SKEW_MS
 from cluster.restore.layout import Layout
 from cluster.restore.orphans import Forks, orphans_of, recorded_forks
 from cluster.restore.restore_source import LogSegment, RestoreSource, SourceMissing, Trail, entries_after, trail_of
@@ -31,10 +32,6 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import SPLIT_MARK, decode_entry, entry_time_ms
 from cluster.shardmap.map import Shard
 from cluster.storage.keys import INDEX_MAX
-
-CLOCK_SKEW_MS: Final = 60_000
-"""The assumed upper bound on the clock skew between two shards."""
-
 
 Arrange = Callable[[Container[ShardId]], Layout]
 """`cluster.restore.layout.arrange`, bound to one catalog."""

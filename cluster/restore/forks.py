@@ -7,12 +7,13 @@ checkpoint (`cluster.core.replicas.quorum_recovery`).
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from cluster.ids import ShardId
 from cluster.restore.restore_source import LogLineages
 from cluster.shardmap.recoveries import Recovery
 
-CLOCKS_DIFFER_MS = 60_000
+CLOCK_SKEW_MS: Final = 60_000
 """The assumed upper bound on the clock skew between two shards."""
 
 
@@ -44,7 +45,7 @@ def _forks(lines: LogLineages, shard: ShardId, records: list[tuple[int, int]]) -
             padded = [
                 (abs(number * 1000 - at_ms), fork)
                 for previous, fork, number in timelines
-                if previous < first < fork and fork not in taken and number * 1000 <= at_ms + CLOCKS_DIFFER_MS
+                if previous < first < fork and fork not in taken and number * 1000 <= at_ms + CLOCK_SKEW_MS
             ]
             forks[first] = min(padded)[1] if padded else first
     return [forks[first] for first, _ in records]

@@ -16,7 +16,7 @@ from cluster.core.config import CoreConfig
 from cluster.documents.deploy.bundle import from_source
 from cluster.documents.runtime import Settings
 from cluster.restore.catalog import Archive
-from cluster.restore.consistency import CLOCK_SKEW_MS
+from cluster.restore.forks import CLOCK_SKEW_MS
 from cluster.restore.restore import plan_restore
 from cluster.restore.restore_source import LogSegment
 from cluster.session.operations import Kind
