@@ -53,7 +53,13 @@ def _verify_files(archive: Archive, catalog: Catalog) -> set[str]:
     sizes = complete_files(archive, archive.names(FILES), catalog.note_wrong)
     catalog.files, catalog.file_bytes = len(sizes), sum(sizes.values())
     newest = {base.name.shard: base for _, line in sorted(catalog.lines.items()) for base in sorted(line.sources)}
-    named = {hash for base in newest.values() for hash in archive.named_files(base)}
+    named: set[str] = set()
+    for base in newest.values():
+        try:
+            named |= archive.named_files(base)
+        except ArchiveDamaged as error:  # retention may have deleted the base since it was listed
+            catalog.note_wrong(base.name.end, error)
+            catalog.exclude(base)
     note_missing_files(list(named - sizes.keys()), catalog.problems)
     return set(sizes)
 
