@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 SETTINGS_LOST = "recent deployments and space settings may be lost: repeat them, or an earlier retention period may delete data"
 """The warning for a recovery or restore that loses the end of the system shard's log."""
 
+_NAMES_SHOWN = 5
+
 _LEFT_OUT = {
     True: "a consistent restore leaves out what `restore --latest` would include",
     False: "no restore includes these commands, because a split or recovery of their shard is only partly archived",
@@ -52,17 +54,19 @@ def cut_fields(plan: Plan | None) -> dict[str, Any]:
     left_out, unverified, healed, hidden, lost: as in `Plan`.
     erased: the number of documents that are omitted because they were erased later.
     erased_histories: how many of those had only their history erased.
+    erased_history_documents: their names, which are no secret because the documents continued to exist.
     before_gaps: as in `Catalog`.
     """
     if plan is None:
-        lists = ("before_gaps", "left_out", "unverified", "healed", "hidden", "lost")
+        lists = ("before_gaps", "left_out", "unverified", "healed", "hidden", "lost", "erased_history_documents")
         return {"erased": 0, "erased_histories": 0} | {name: [] for name in lists}
     return {
         "before_gaps": [{"shard": shard, "until_ms": ms} for shard, ms in sorted(plan.catalog.before_gaps.items())],
         "left_out": [row._asdict() for row in plan.left_out],
         "unverified": plan.unverified,
         "erased": len(plan.erased),
-        "erased_histories": plan.erased.histories,
+        "erased_histories": len(plan.erased.histories),
+        "erased_history_documents": [str(document) for document in plan.erased.histories],
         "healed": [str(document) for document in plan.healed],
         "hidden": [{"shard": shard, "object": name} for shard, name in sorted(plan.hidden.items())],
         "lost": sorted(map(str, plan.lost)),
@@ -127,6 +131,9 @@ def say_cut(row: dict[str, Any], prefix: str = "", show: Callable[[str, str], No
     if row["erased_histories"]:
         living = counted(row["erased_histories"], "document")
         show(f"{prefix}that includes {living} of which only the history was erased: an earlier state could reveal it", "yellow")
+        names = row["erased_history_documents"]
+        more = f" and {len(names) - _NAMES_SHOWN} more (--json lists all)" if len(names) > _NAMES_SHOWN else ""
+        show(f"  {', '.join(names[:_NAMES_SHOWN])}{more}", "yellow")
     for reason in row["unverified"]:
         show(f"{prefix}messages between documents may be lost or repeated: {reason}", "yellow")
     for document in row["healed"]:

@@ -729,7 +729,7 @@ def _is_of_ancestor(archive: Archive, lines: LogLineages, shard: ShardId, line: 
 def _forget_entries(catalog: Catalog, shard: ShardId, line: LogLineage) -> None:
     """Undo `_note_log` for a timeline. Its isolations remain, because each is recorded under the timeline of its entry."""
     key = shard, line.lineage.line
-    line.segments, line.terms = [], {}
+    line.stranded, line.segments, line.terms = line.stranded + line.segments, [], {}
     line.newest_ms = max([each.end.now_ms for each in line.bases], default=0)
     if not line.bases:
         catalog.lines.remove(*key)

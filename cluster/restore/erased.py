@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from functools import cache, partial
 from itertools import chain
 from operator import itemgetter
@@ -23,7 +23,7 @@ from cluster.restore.catalog import Archive, sound
 from cluster.restore.layout import Layout
 from cluster.restore.overlaps import has_taken_over
 from cluster.restore.replayed import Erasure
-from cluster.restore.restore_source import LogLineages, LogSegment, RestoreSource
+from cluster.restore.restore_source import Divisions, LogLineages, LogSegment, RestoreSource
 from cluster.shard.apply.purges import is_purge
 from cluster.shard.apply.shelving import SHELVES
 from cluster.shard.model.entries import SPLIT_MARK, TIME_PRINCIPAL, CommandKind, LogCommand, decode_entry, encode_entry
@@ -46,7 +46,7 @@ class Erased:
     owners: the first key hash and the final timeline of each restored shard, in order. If a shard's final timeline is later
     than the timeline of an erasure, the shard keeps the document. In that case, a recovery lost the erasure, and the document
     continued to exist in the cluster.
-    histories: how many of these documents continued to exist in the original cluster, because only their history was erased.
+    histories: those of the documents that continued to exist in the original cluster, because only their history was erased.
     local: by the first key hash of a shard, further documents that are omitted only if that shard owns them.
     """
 
@@ -55,7 +55,7 @@ class Erased:
         cluster: str,
         lines: Mapping[bytes, int] = _NONE,
         owners: Sequence[tuple[int, int]] = (),
-        histories: int = 0,
+        histories: Collection[DocumentId] = (),
         local: Mapping[int, Set[bytes]] = MappingProxyType({}),
     ) -> None:
         self._cluster = cluster
@@ -63,7 +63,7 @@ class Erased:
         self._owners = owners
         self._local = local
         self._hashes = set(lines).union(*local.values())
-        self.histories = histories
+        self.histories = sorted(each for each in histories if each in self)
 
     def __contains__(self, document: DocumentId) -> bool:
         if not self._hashes or (hashed := hash_of(self._cluster, document)) not in self._hashes:
@@ -94,7 +94,12 @@ def _without(payload: bytes, omitted: Callable[[DocumentId], bool]) -> bytes:
 
 
 def erased_later(
-    archive: Archive, lines: LogLineages, layout: Layout, recoveries: Sequence[Recovery] = (), mapped: Sequence[Shard] = ()
+    archive: Archive,
+    lines: LogLineages,
+    layout: Layout,
+    recoveries: Sequence[Recovery] = (),
+    mapped: Sequence[Shard] = (),
+    divisions: Divisions = MappingProxyType({}),
 ) -> Erased:
     """Return the documents that were erased by commands that are not restored. Restored erasures simply run again in replay.
 
@@ -106,9 +111,19 @@ def erased_later(
     pasts = _pasts_by_source(layout)
     oldest = min([past.lineage.line for _, past in restored], default=0)
     inherited = inherited_erasures(lines, restored)
-    later = lost_erasures(
-        archive, lines, lambda note: note.line < oldest or note in inherited or _is_restored(note, pasts.get(note.shard))
-    )
+    included = {
+        (each.entry, each.offset, hash_of(archive.cluster, each.document))
+        for line, each in lines.reshipped_erasures()
+        if (past := _owner_of(restored, each.document)) is not None and _includes(lines, divisions, past, line, each)
+    }
+
+    def not_included(lost: Mapping[ErasedName, bytes]) -> dict[ErasedName, bytes]:
+        return {note: hashed for note, hashed in lost.items() if (note.entry, note.offset, hashed) not in included}
+
+    def is_kept(note: ErasedName) -> bool:
+        return note.line < oldest or note in inherited or _is_restored(note, pasts.get(note.shard))
+
+    later = not_included(lost_erasures(archive, lines, is_kept))
     newest = {hashed: note.line for note, hashed in sorted(later.items(), key=lambda each: each[0].line)}
     logged = _logged(lines)
     hashes = {hash_of(archive.cluster, each.document): key_hash(*each.document) for each in logged.values()}
@@ -119,11 +134,44 @@ def erased_later(
         _erased_in_stale_ranges(archive, lines, layout, recoveries, mapped),
     ):
         own = {note: hashed for note, hashed in lost.items() if shard.start <= hashes.get(hashed, shard.start) < shard.end}
+        own = not_included(own)
         local.setdefault(shard.start, set()).update(own.values())
         later |= own
     whole = {hashed for note, hashed in later.items() if note not in logged or not logged[note].history}
     owners = [(shard.start, past.lineage.line) for shard, past in restored]
-    return Erased(archive.cluster, newest, owners, len(set(later.values()) - whole), local)
+    histories = {logged[note].document for note, hashed in later.items() if hashed not in whole}
+    return Erased(archive.cluster, newest, owners, histories, local)
+
+
+def _owner_of(restored: Sequence[tuple[Shard, RestoreSource]], document: DocumentId) -> RestoreSource | None:
+    """Return the source from which a document is restored, given shards in hash order."""
+    at = key_hash(*document)
+    shard, past = restored[bisect_right(restored, at, key=lambda each: each[0].start) - 1]
+    return past if shard.start <= at < shard.end else None
+
+
+def _includes(lines: LogLineages, divisions: Divisions, past: RestoreSource, line: int, erasure: Erasure) -> bool:
+    """Whether the source of a document includes its erasure, which was first logged in timeline `line`.
+
+    It does not matter which shard shipped the erasure. Children continue their parent's indexes, so a hash, a timeline and an
+    index identify one entry. A survivor may have had an uncommitted entry there, so the source's own log takes precedence.
+    """
+    index, at = erasure.entry, key_hash(*erasure.document)
+    if (replayed := past.segment_at(index)) is not None:
+        return erasure in replayed.erasures
+    if past.base is None or past.point < index or not past.base.covers((at, at + 1)):
+        return False
+    name, end = past.base
+    shards = _loggers(divisions, name.shard, index)
+    own = [part for shard in shards if (shard, line) in lines for part in lines[shard, line].segments]
+    agrees = all(erasure in part.erasures for part in own if part.first <= index <= part.last)
+    return agrees and end.lineage.until(index).line == line
+
+
+def _loggers(divisions: Divisions, shard: ShardId, index: LogIndex) -> set[ShardId]:
+    """Return a shard, and the ancestors from which it may have inherited an entry."""
+    parents = {each.shard for each in divisions.get(shard, ()) if index <= each.at}
+    return {shard}.union(*[_loggers(divisions, each, index) for each in parents])
 
 
 def _erased_elsewhere(archive: Archive, lines: LogLineages, layout: Layout) -> Iterator[tuple[Shard, dict[ErasedName, bytes]]]:
@@ -223,9 +271,8 @@ def inherited_erasures(lines: LogLineages, restored: Sequence[tuple[Shard, Resto
     """
     found = {}
     for note, erasure in _logged(lines).items():
-        at = key_hash(*erasure.document)
-        shard, past = restored[bisect_right(restored, at, key=lambda each: each[0].start) - 1]
-        if past.base is not None and shard.start <= at < shard.end:
+        past = _owner_of(restored, erasure.document)
+        if past is not None and past.base is not None:
             name, end = past.base
             if name.shard > note.shard and name.point >= note.entry and end.lineage.includes(note.line, note.entry):
                 found[note] = erasure
@@ -267,6 +314,7 @@ def lost_erasures(
 
 
 def _original(lines: LogLineages, note: ErasedName) -> ErasedName:
+    """Return an erasure's name in the timeline that committed it. Unlike `_includes`, this needs only the marker."""
     return note._replace(line=lines.committed_in(note.shard, note.line, note.entry))
 
 

@@ -241,7 +241,8 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     isolated = restored_isolations(catalog, {shard: pasts[shard] for shard in catalog.mapped}, system.metadata, newest)
     metadata = replace(system.metadata, isolated=isolated)
     assert metadata.shard_map is not None, "replay_metadata has found one"
-    erased = erased_later(archive, catalog.lines, ending.layout, metadata.recoveries, metadata.shard_map.shards)
+    mapped = metadata.shard_map.shards
+    erased = erased_later(archive, catalog.lines, ending.layout, metadata.recoveries, mapped, catalog.divisions)
     files = any(True for _ in archive.names(FILES))
     newest_ms = catalog.newest_ms
     hidden = hidden_from_restore(catalog, pasts)

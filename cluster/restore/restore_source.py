@@ -130,6 +130,7 @@ class LogLineage:
     excluded: the bases from which the shard must not be restored.
     inherited: see `LogPart`.
     adopted: the first index that each later timeline has added, by its number (`cluster.restore.reshipped`).
+    stranded: the segments that were removed because they end before the fork. Their erasure markers remain in the archive.
     """
 
     lineage: Lineage
@@ -140,6 +141,7 @@ class LogLineage:
     excluded: set[BaseName] = field(default_factory=set)
     inherited: LogIndex | None = None
     adopted: dict[int, LogIndex] = field(default_factory=dict)
+    stranded: list[LogSegment] = field(default_factory=list)
 
     @property
     def sources(self) -> list[Base]:
@@ -255,6 +257,13 @@ class LogLineages(Mapping[tuple[ShardId, int], LogLineage]):
     def remove(self, shard: ShardId, number: int) -> None:
         """Remove a timeline."""
         self._removed[shard, number] = self._by_shard[shard].pop(number)
+
+    def reshipped_erasures(self) -> Iterator[tuple[int, Erasure]]:
+        """Yield the erasures that were shipped again after a recovery, each with the timeline in which it was first logged."""
+        for line in (*self.values(), *self._removed.values()):
+            for each in [each for part in (*line.segments, *line.stranded) for each in part.erasures]:
+                if each.entry < line.lineage.fork:
+                    yield line.lineage.until(each.entry).line, each
 
     def committed_in(self, shard: ShardId, number: int, index: LogIndex) -> int:
         """Return the earlier timeline that had committed an entry which timeline `number` shipped, or `number`.

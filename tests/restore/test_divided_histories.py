@@ -110,7 +110,7 @@ def test_a_document_that_is_omitted_for_the_erasure_of_its_history_is_reported()
     cluster.erase(LOW, history=False)
     cluster.erase(HIGH)
     erased = cluster.plan(at_ms=at_ms).erased
-    assert (len(erased), erased.histories) == (2, 1)
+    assert (len(erased), len(erased.histories)) == (2, 1)
 
 
 @pytest.mark.slow

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.archive.erased import ErasedName, encode_erased
 from cluster.archive.names import BASES, ERASED, LOGS
+from cluster.cli.backup_plan import cut_fields, say_cut
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.placement.surveys import ArchivedHistory
@@ -15,7 +18,7 @@ from cluster.restore.erased import erased_later
 from cluster.restore.layout import Layout
 from cluster.restore.replayed import Erasure
 from cluster.restore.restore import plan_restore
-from cluster.restore.restore_source import LogLineages, LogSegment, RestoreSource
+from cluster.restore.restore_source import Base, LogLineages, LogSegment, RestoreSource
 from cluster.restore.verify import verify, verify_with_plan
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
@@ -139,6 +142,46 @@ def test_the_earlier_log_decides_about_an_erasure_that_a_survivor_could_not_conf
     assert lines[1, 1].has_unconfirmed_erasure
     erased = erased_later(Archive(Bucket(), CLUSTER), lines, layout_of(RestoreSource(None, [earlier], Lineage(), 9)))
     assert (document in erased) == is_left_out
+
+
+@pytest.mark.parametrize("stranded", [False, True])
+@pytest.mark.parametrize(
+    ("point", "first_logged", "forks", "is_left_out"),
+    [(8, 6, (), False), (4, 6, (), True), (8, 1, (), True), (8, 6, (5,), True)],
+    ids=["in the base", "after the base", "another entry in the log", "another timeline"],
+)
+def test_the_source_of_a_document_decides_about_an_erasure_that_a_child_ships_again(
+    point, first_logged, forks, is_left_out, stranded
+) -> None:
+    document, lines, bucket, parent, child = DocumentId("tally", "a"), LogLineages(), Bucket(), ShardId(1), ShardId(2)
+    lines.add(parent, Lineage()).segments.append(LogSegment(first_logged, 9, "", parent, 0))
+    again = lines.add(child, Lineage((7,), (20,)))
+    segment = LogSegment(1, 6, "", child, 20, erasures=(Erasure(5, 0, document, history=True),))
+    (again.stranded if stranded else again.segments).append(segment)
+    bucket.objects[str(ErasedName(child, 20, LogIndex(5), 0))] = encode_erased(CLUSTER, document)
+    lineage = Lineage(forks)
+    name = SimpleNamespace(shard=parent, line=lineage.line, point=point)
+    base = Base(name, SimpleNamespace(start=0, end=HASH_SPACE, lineage=lineage))
+    erased = erased_later(Archive(bucket, CLUSTER), lines, layout_of(RestoreSource(base, [], lineage, point)))
+    assert (document in erased) == is_left_out
+
+
+def test_a_plan_names_only_the_omitted_documents_that_still_exist() -> None:
+    world, store, client = told(ArchiveConfig(every_ms=100))
+    for key in "cdefg":
+        assert client.insist(Kind.CREATE, key).failure is None
+    store.run(500)
+    before_ms = world.wall_ms
+    store.run(500)
+    for key in "abcdefg":
+        assert client.insist(Kind.ERASE, key, "", {**ORDER, "history": True}).failure is None
+    assert client.insist(Kind.ERASE, "a", "", ORDER).failure is None
+    store.run(500)
+    row, shown = cut_fields(plan_restore(Archive(store, ""), before_ms)), []
+    say_cut(row, show=lambda text, style: shown.append(text))
+    names = [str(DocumentId("tally", key)) for key in "bcdefg"]
+    assert (row["erased"], row["erased_history_documents"]) == (7, names)
+    assert f"  {', '.join(names[:5])} and 1 more (--json lists all)" in shown
 
 
 def test_another_erasure_at_the_same_place_of_a_later_line_counts() -> None:

@@ -58,4 +58,4 @@ def test_a_history_erasure_that_only_a_child_lacks_is_reported() -> None:
             del cluster.store.objects[base.end]
     cluster.drop(lambda part: part.shard == PARENT and part.first <= missing <= part.last)
     erased = cluster.plan(latest=True, before_gaps=True).erased
-    assert (len(erased), erased.histories) == (1, 1)
+    assert (len(erased), len(erased.histories)) == (1, 1)
