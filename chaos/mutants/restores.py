@@ -689,6 +689,12 @@ def old_commands_not_shipped_again(patch: Patch) -> None:
 @mutant("an erasure is dated by the timeline that shipped it again", _in("expired-erasure-shipped-again"), checker="losses")
 def reshipped_erasure_misdated(patch: Patch) -> None:
     patch.set(LogLineages, "committed_in", lambda lines, shard, number, index: number)
+    patch.set(LogLineages, "reshipped_erasures", lambda lines: ())
+
+
+@mutant("an erasure is judged by the shard that shipped it again", _in("erasure-shipped-again-by-child"), checker="losses")
+def erasure_judged_by_shipper(patch: Patch) -> None:
+    patch.set(LogLineages, "reshipped_erasures", lambda lines: ())
 
 
 @mutant("a restore trusts a restarted survivor's commit index", _in("expired-erasure-after-restart"), checker="losses")
@@ -698,6 +704,7 @@ def unconfirmed_erasure_counts_as_later(patch: Patch) -> None:
         return before(lines, shard, number, index) if shipped and index <= (shipped.inherited or 0) else number
 
     before = patch.set(LogLineages, "committed_in", committed_in)
+    patch.set(LogLineages, "reshipped_erasures", lambda lines: ())
 
 
 @mutant("a leader trusts a file's flag from another archive", _in("file-flagged-by-next-leader"), checker="archives")
