@@ -364,3 +364,44 @@ async def _recover_with_unknown_node(stage: Stage, interrupt_at: str = "") -> No
     await stage.write([LAST_KEY])
     if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
         raise Violation("losses", f"{LAST_KEY} had commands up to {written}, but continues at {logged} (recovery: {error})")
+
+
+async def abandoned_timeline_with_quorum(stage: Stage) -> None:
+    """A second recovery reaches an unknown node that is a shard's only voter. Only the archive has the shard's new timeline."""
+    world, machines = stage.world, stage.world.machines
+    await elect_and_archive(stage, system=N2)
+    stage.partition(N1)
+    await machines.add()
+    await stage.move(PARENT, N1, N4)
+    await stage.elect(PARENT, N4)
+    await stage.demote_followers(PARENT)
+    await stage.housekeep()
+    stage.destroy(N2, N3)
+    stage.partition(N4)
+    with patch.object(type(machines), "places", machines.places[:1]):  # the operator reaches only N1
+        await stage.try_recovery(N2, N3)
+    await stage.write([LAST_KEY], times=10)
+    written = world.journals.commands[LAST_KEY][-1].logged
+    await stage.housekeep()
+    await stage.ship()
+    await machines.add()
+    await until(lambda: world.nodes[N5].up)
+    stage.ignore_invitations(N5, PARENT)
+    await stage.add_voter(SYSTEM_SHARD, N5)
+    await stage.housekeep()
+    stage.destroy(N1)
+    archive = world.stores.archive_of(machines.cluster)
+    work = Recovery(machines.places[::-1], frozenset({N1}), open_archive=lambda _: archive)  # N4 has no live peer
+    try:
+        await stage.dry_run(N1, only=ALL, archive=True)  # waits until the survivors have noticed the loss
+        plan = await work.plan()
+    except NothingSurvives:
+        stage.destroy(N4)  # as the error advises
+        stage.use_archive()
+        return
+    world.safety_copies.began(plan)
+    await work.carry_out(plan, "an episode", lambda _: None)
+    await stage.write([LAST_KEY])
+    if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
+        told = [each.caution for each in plan.shards if each.caution] + list(plan.superseded)
+        raise Violation("losses", f"{LAST_KEY} had archived commands up to {written}, but continues at {logged} (told: {told})")
