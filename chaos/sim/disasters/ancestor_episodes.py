@@ -368,6 +368,15 @@ async def _recover_with_unknown_node(stage: Stage, interrupt_at: str = "") -> No
 
 async def abandoned_timeline_with_quorum(stage: Stage) -> None:
     """A second recovery reaches an unknown node that is a shard's only voter. Only the archive has the shard's new timeline."""
+    await _recover_beside_abandoned_timeline(stage, uses_archive=True)
+
+
+async def abandoned_timeline_without_archive(stage: Stage) -> None:
+    """Like `abandoned_timeline_with_quorum`, but without `--archive`, so only the shard map shows the new timeline."""
+    await _recover_beside_abandoned_timeline(stage, uses_archive=False)
+
+
+async def _recover_beside_abandoned_timeline(stage: Stage, *, uses_archive: bool) -> None:
     world, machines = stage.world, stage.world.machines
     await elect_and_archive(stage, system=N2)
     stage.partition(N1)
@@ -391,9 +400,10 @@ async def abandoned_timeline_with_quorum(stage: Stage) -> None:
     await stage.housekeep()
     stage.destroy(N1)
     archive = world.stores.archive_of(machines.cluster)
-    work = Recovery(machines.places[::-1], frozenset({N1}), open_archive=lambda _: archive)  # N4 has no live peer
+    opener = (lambda _: archive) if uses_archive else None
+    work = Recovery(machines.places[::-1], frozenset({N1}), open_archive=opener)  # N4 has no live peer
     try:
-        await stage.dry_run(N1, only=ALL, archive=True)  # waits until the survivors have noticed the loss
+        await stage.dry_run(N1, only=ALL, archive=uses_archive)  # waits until the survivors have noticed the loss
         plan = await work.plan()
     except NothingSurvives:
         stage.destroy(N4)  # as the error advises
