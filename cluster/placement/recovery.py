@@ -47,6 +47,7 @@ from cluster.placement.recovery_omissions import name_omissions
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.placement.recovery_ranges import plan_ranges
 from cluster.placement.recovery_sources import Sources, has_quorum, is_recorded, recovered_replica
+from cluster.placement.recovery_timelines import check_not_abandoned
 from cluster.placement.surveys import (
     NOWHERE,
     ArchivedHistory,
@@ -243,6 +244,7 @@ def _plan_system(
     """Return the system shard's recovery if it needs one, and any recovery that an earlier attempt did not record."""
     replicas = sources.replicas(SYSTEM_SHARD)
     if sources.has_quorum(SYSTEM_SHARD):
+        check_not_abandoned(sources, SYSTEM_SHARD, 0)
         source, newest = max(replicas.items(), key=lambda each: each[1].newness)
         fork = newest.recovered
         if not fork or any(is_recorded(fork, newest.highest, each.recorded, each.recorded_replica) for each in survivors):

@@ -30,6 +30,7 @@ from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.recovery_plan import Cession, Origin, ShardRecovery
 from cluster.placement.recovery_sources import Sources
+from cluster.placement.recovery_timelines import check_not_abandoned
 from cluster.placement.surveys import SurvivingReplica, line_at, recency_at
 from cluster.shardmap.hashing import HASH_SPACE
 
@@ -41,9 +42,9 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, 
     only: see `plan_recovery`.
     adopts: whether to use archived shards that appear in neither a map nor a split. A restore has already chosen among those.
 
-    Raises any error of `Sources.best`, NothingSurvives if a stale replica has the newest copy of a range, InvalidRequest if a
-    survivor's release cannot execute the plan, and StaleConfiguration while a shard with a quorum has yet to split off a range
-    that has no survivor.
+    Raises any error of `Sources.best` or `check_not_abandoned`, NothingSurvives if a stale replica has the newest copy of a
+    range, InvalidRequest if a survivor's release cannot execute the plan, and StaleConfiguration while a shard with a quorum
+    has yet to split off a range that has no survivor.
     """
     if not sources.starts or any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
         return _without_ranges(sources, only)
@@ -78,7 +79,8 @@ def _endangered_copies(
 ) -> Iterator[tuple[ShardId, NodeId, ShardId]]:
     """Yield the violations of the invariant: each shard without a replica, with the node and shard of a newer copy.
 
-    A shard's own replica has everything that any ancestor had for its range. `Sources.best` compares it with the archive.
+    A replica that a split created has everything that any ancestor had for its range. One that a recovery loaded may have less,
+    which `name_omissions` reports. `Sources.best` compares both kinds with the archive.
     """
     for child, at, _ in owners:
         order = planned.get(child)
@@ -183,7 +185,7 @@ class _Walk:
 
     def _skip(self, shard: ShardId, at: int) -> int:
         """Skip a shard that has a quorum. Returns the start of the next range that may need a source."""
-        self._check_not_taken_over(shard, at)
+        check_not_abandoned(self._sources, shard, at)
         self._cede(shard, at, creates=False)
         replicas = self._sources.replicas(shard).values()
         fork = max(replicas, key=lambda replica: replica.newness).recovered
@@ -193,19 +195,6 @@ class _Walk:
         if end not in self._firm and not self._sources.is_accounted_for(shard):
             return _next(self._firm, end)  # the unresponsive voter may have the child
         return end
-
-    def _check_not_taken_over(self, shard: ShardId, at: int) -> None:
-        """Raise NothingSurvives if another shard has had this shard's range since a recovery that abandoned it."""
-        replicas = self._sources.replicas(shard)
-        line = max(each.line for each in replicas.values())
-        for other in [each.replica for each in self._sources.copies_at[at]]:
-            shows_all_splits = not (other.is_corrupt or other.damaged_through)
-            if other.shard != shard and shows_all_splits and line_at(at, other.line, other.splits) > line:
-                raise NothingSurvives(
-                    f"shard {other.shard} has had the range of shard {shard} since a recovery that missed "
-                    f"{', '.join(replicas)}. To keep its commands, {self._sources.stopping(replicas)}",
-                    shards=other.shard,
-                )
 
     def _recover(self, shard: ShardId, at: int) -> int:
         """Plan the recovery of a shard without a quorum. Returns the end of its range."""

@@ -76,6 +76,8 @@ class _ByHash(Generic[Item]):
 class Sources:
     """The surviving replicas and archived histories of all shards, from which a quorum recovery chooses each shard's source.
 
+    lost: the nodes that are declared lost or already fenced.
+    surveys: the survey of each survivor.
     holders: the nodes of each shard, according to the newest shard map.
     starts: the first hash of each shard that a survivor knows of.
     reported: the shards in the system shard's map.
@@ -97,8 +99,9 @@ class Sources:
         wall_ms: int = 0,
         line: int = 0,
     ) -> None:
-        self._lost = lost
-        self._there = frozenset(survey.node for survey in survivors)
+        self.lost = lost
+        self.surveys = {survey.node: survey for survey in survivors}
+        self._there = frozenset(self.surveys)
         self._replicas: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}
         self._loaded = Counter(dict.fromkeys(sorted(self._there), 0))
         by_age = sorted(survivors, key=lambda survey: survey.map_version)
@@ -213,7 +216,7 @@ class Sources:
 
     def stopping(self, nodes: Collection[NodeId]) -> str:
         """Return the instructions for recovering without these survivors."""
-        names, lost = ",".join(sorted(nodes)), ",".join(sorted({*self._lost, *nodes}))
+        names, lost = ",".join(sorted(nodes)), ",".join(sorted({*self.lost, *nodes}))
         return f"stop {names} and run: moot shards recover --lost {lost} ({self.cost_of_stopping(nodes)})"
 
     def cost_of_stopping(self, nodes: Collection[NodeId]) -> str:
@@ -248,7 +251,7 @@ class Sources:
 
         A survivor may predate a move, so the map counts too.
         """
-        return sorted({*self._voters(shard), *self.holders.get(shard, ())} - self._there - self._lost)
+        return sorted({*self._voters(shard), *self.holders.get(shard, ())} - self._there - self.lost)
 
     def best(self, shard: ShardId, start: int, *, loads: bool = True) -> ShardRecovery | None:
         """Return the recovery from the newest source of a shard without a quorum, or None. Its `end` is that of the source.
@@ -471,7 +474,7 @@ class Sources:
             rebuilt=tuple([node for node in replicas if node != source]),
             line=self._line,
             # The source may have an older configuration, whose other voters have since moved.
-            vacated=tuple(sorted({node for node in own if node not in voting or node not in voters} - self._lost - {source})),
+            vacated=tuple(sorted({node for node in own if node not in voting or node not in voters} - self.lost - {source})),
         )
 
 

@@ -4,10 +4,19 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.errors import NothingSurvives
+from cluster.errors import NothingSurvives, QuorumStands
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin
-from cluster.placement.surveys import ArchivedHistory, Ceilings, LoggedSplit, ShardStart, Survey, SurvivingReplica
+from cluster.placement.surveys import (
+    ArchivedHistory,
+    Ceilings,
+    Continuation,
+    Extent,
+    LoggedSplit,
+    ShardStart,
+    Survey,
+    SurvivingReplica,
+)
 from cluster.shardmap.hashing import HASH_SPACE
 
 MIDDLE, UPPER = HASH_SPACE // 2, 3 * HASH_SPACE // 4
@@ -93,3 +102,28 @@ def test_a_parent_whose_cession_may_be_unreadable_has_not_taken_over_its_child(f
     with pytest.raises(NothingSurvives, match="shard 1 has had the range of shard 2"):
         plan([source], [child, replica(1, 37, line=7, **RESERVE)])
     assert [each.shard for each in plan([source], [child, replica(1, 37, line=7, **RESERVE, **fault)]).shards] == [1]
+
+
+def beside_missed_node(shard, *, archived=(), **of_witness):
+    """Plan without n4, which has replaced n5 in an earlier recovery. That recovery missed n2, the only voter of `shard`."""
+    nobody, lost, holders = frozenset(), frozenset({"n4"}), {0: ("n1",), 1: ("n1",), shard: ("n4",)}
+    copies = {each: replica(each, 9, voters=("n2" if each == shard else "n1",)) for each in (0, 1)}
+    own = (copies.pop(shard),)
+    missed = Survey("n2", nobody, nobody, nobody, own, 1, {shard: ("n2",)}, nobody, 0, STARTS[:1], Ceilings(9, 2, 1))
+    witness = replace(missed, node="n1", known=lost, replicas=tuple(copies.values()), holders=holders)
+    return plan_recovery([replace(witness, **of_witness), missed], lost, archived=archived)
+
+
+@pytest.mark.parametrize("shard", [0, 1])
+def test_a_quorum_is_not_left_alone_if_the_shard_may_have_continued_elsewhere(shard):
+    end, earlier = HASH_SPACE if shard else 0, frozenset({"n5"})
+    recorded = {"removed": earlier, "ceilings": Ceilings(9, 2, 1, next_shard=100_000)}
+    for evidence in (
+        {"archived": [ArchivedHistory(shard, 0, end, 7, 5, 1_000_002, 6, 0, complete=False)]},
+        {"barred": earlier, "agreed": (Continuation(shard, 0, end, 0, Extent(0, 2, 4), ()),)},
+        recorded,
+    ):
+        with pytest.raises(NothingSurvives, match="a recovery that missed n2"):
+            beside_missed_node(shard, **evidence)
+    with pytest.raises(QuorumStands):  # the earlier recovery did not include this shard
+        beside_missed_node(shard, **recorded, holders={shard: ("n4", "n5")})
