@@ -361,7 +361,7 @@ class Recovery:
             return ()
         if not shards or shards[0].shard != SYSTEM_SHARD:  # the system shard can record its own recovery only afterwards
             fields = record_fields(replace(plan, shards=shards), reason)
-            await self._step(next(iter(self._survivors.values())), "RecordRecovery", "the lost nodes are removed", **fields)
+            await self._step(self._recorder(), "RecordRecovery", "the lost nodes are removed", **fields)
             # Recording commits all earlier entries of the system shard, one of which may add a split to the shard map.
             # It may also revert the map to before a split. The child must be listed again before its parent drops the range.
             if shards:
@@ -373,6 +373,16 @@ class Recovery:
                 fresh.check_within(agreed)  # a later plan would no longer list the recovered shards
         await self._recover(shards)
         return shards
+
+    def _recorder(self) -> Place:
+        """Return a survivor with the system shard's newest timeline. Other survivors may have no route to its leader."""
+        lines: dict[str, int] = {
+            survey.node: each.line
+            for survey in self._surveys
+            for each in survey.replicas
+            if each.shard == SYSTEM_SHARD and not each.detached
+        }
+        return self._survivors[max(self._survivors, key=lambda node: lines.get(node, -1))]
 
     async def _send_code(self, archive: Archive, node: str) -> None:
         """Send a node the archived code that it is missing, without which its shards could never resume if the archive were
