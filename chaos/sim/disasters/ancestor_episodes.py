@@ -17,11 +17,12 @@ from cluster.errors import NothingSurvives
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview import recovery
 from cluster.overview.calls import Place, ask_one
-from cluster.overview.recovery import Recovery
+from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import RecoveryPlan
 from cluster.shardmap.hashing import key_hash
 
 if TYPE_CHECKING:
+    from chaos.checkers.disasters.journals import LogPlace
     from chaos.sim.disasters.stage import Stage
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
@@ -378,27 +379,7 @@ async def abandoned_timeline_without_archive(stage: Stage) -> None:
 
 async def _recover_beside_abandoned_timeline(stage: Stage, *, uses_archive: bool) -> None:
     world, machines = stage.world, stage.world.machines
-    await elect_and_archive(stage, system=N2)
-    stage.partition(N1)
-    await machines.add()
-    await stage.move(PARENT, N1, N4)
-    await stage.elect(PARENT, N4)
-    await stage.demote_followers(PARENT)
-    await stage.housekeep()
-    stage.destroy(N2, N3)
-    stage.partition(N4)
-    with patch.object(type(machines), "places", machines.places[:1]):  # the operator reaches only N1
-        await stage.try_recovery(N2, N3)
-    await stage.write([LAST_KEY], times=10)
-    written = world.journals.commands[LAST_KEY][-1].logged
-    await stage.housekeep()
-    await stage.ship()
-    await machines.add()
-    await until(lambda: world.nodes[N5].up)
-    stage.ignore_invitations(N5, PARENT)
-    await stage.add_voter(SYSTEM_SHARD, N5)
-    await stage.housekeep()
-    stage.destroy(N1)
+    written = await _lose_later_timeline(stage, splits=False)
     archive = world.stores.archive_of(machines.cluster)
     opener = (lambda _: archive) if uses_archive else None
     work = Recovery(machines.places[::-1], frozenset({N1}), open_archive=opener)  # N4 has no live peer
@@ -415,3 +396,55 @@ async def _recover_beside_abandoned_timeline(stage: Stage, *, uses_archive: bool
     if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
         told = [each.caution for each in plan.shards if each.caution] + list(plan.superseded)
         raise Violation("losses", f"{LAST_KEY} had archived commands up to {written}, but continues at {logged} (told: {told})")
+
+
+async def abandoned_child_responds_late(stage: Stage) -> None:
+    """Only the archive shows that a parent has taken over a child's range. The child's only voter responds after the plan."""
+    world, machines = stage.world, stage.world.machines
+    written = await _lose_later_timeline(stage, splits=True)
+    archive, places = world.stores.archive_of(machines.cluster), list(machines.places[-1:])
+    with patch.object(type(machines), "places", places):
+        await stage.dry_run(N1, only=ALL, archive=True)  # waits until the survivors have noticed the loss
+    work = Recovery(places, frozenset({N1}), open_archive=lambda _: archive)
+    plan = await work.plan()
+    world.safety_copies.began(plan)
+    places[:] = machines.places[::-1]
+    try:
+        await work.carry_out(plan, "an episode", lambda _: None)
+    except RecoveryInterrupted:
+        stage.destroy(N4)
+        stage.use_archive()
+        await stage.try_recovery(N1)
+    await stage.write([LAST_KEY])
+    if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
+        raise Violation("losses", f"{LAST_KEY} had archived commands up to {written}, but continues at {logged}")
+
+
+async def _lose_later_timeline(stage: Stage, *, splits: bool) -> LogPlace:
+    """Recover without N4, the only voter for `LAST_KEY`, and lose the source. Return the place of the last archived command."""
+    world, machines = stage.world, stage.world.machines
+    await elect_and_archive(stage, system=N2)
+    stage.partition(N1)
+    await machines.add()
+    if splits:
+        stage.stall_uploads(N2, N3, N4)
+    shard = await stage.split(PARENT, MIDDLE) if splits else PARENT
+    await stage.move(shard, N1, N4)
+    await stage.elect(shard, N4)
+    await stage.demote_followers(shard)
+    await stage.housekeep()
+    stage.destroy(N2, N3)
+    stage.partition(N4)
+    with patch.object(type(machines), "places", machines.places[:1]):  # the operator reaches only N1
+        await stage.try_recovery(N2, N3)
+    await stage.write([LAST_KEY], times=10)
+    written = world.journals.commands[LAST_KEY][-1].logged
+    await stage.housekeep()
+    await stage.ship()
+    await machines.add()
+    await until(lambda: world.nodes[N5].up)
+    stage.ignore_invitations(N5, PARENT)
+    await stage.add_voter(SYSTEM_SHARD, N5)
+    await stage.housekeep()
+    stage.destroy(N1)
+    return written
