@@ -107,6 +107,8 @@ class Recovery:
         self._begun: frozenset[ShardId] = frozenset()
         """The shards in this run's earlier plans. The run is complete only when all of them serve, even those not in `only`."""
         self._source: ArchiveSource | None = None
+        self._compared: frozenset[NodeId] = frozenset()
+        """The nodes whose copies were compared with the archive."""
         self._checked: dict[ShardId, object] = {}
         """For each shard, the identity of the load whose objects were last verified (`_identities`)."""
         self._bundles: frozenset[bytes] = frozenset()
@@ -145,6 +147,7 @@ class Recovery:
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
             replicas = [each for survey in surveys for each in (*survey.replicas, *survey.other_copies)]
             self._source = ArchiveSource(self._open_archive(statuses[0].cluster_id), starts, replicas)
+            self._compared = frozenset(survey.node for survey in surveys)
             # This must precede planning, whose errors may advise discarding a survivor in favor of the archive.
             await self._check_provenance(self._source.provenance, surveys)
         plan, source = await self._settled_plan(surveys), self._source
@@ -182,6 +185,18 @@ class Recovery:
         questions = {each.node: question_fields(provenance.archive_id, provenance.ends(each.replicas)) for each in asked}
         answers = await asyncio.gather(*[ask(self._survivors[node], archive=each) for node, each in questions.items()])
         provenance.check({each.node_id: evidence_of(each.evidence) for each in answers})
+
+    def _check_compared(self) -> None:
+        """Raise StaleConfiguration if a survivor with data has responded only after the archive was examined.
+
+        Its copies may refute the archive's provenance, or displace archived commands. Only a new `plan` checks for that.
+        """
+        for survey in self._surveys if self._source is not None else ():
+            has_data = any(each.extent.index for each in (*survey.replicas, *survey.other_copies))
+            if has_data and survey.node in self._survivors and survey.node not in self._compared:
+                raise StaleConfiguration(
+                    f"{survey.node} responded late, so its replicas were not compared with the archive: repeat this command"
+                )
 
     async def _check_new_loads(self, source: ArchiveSource, plan: RecoveryPlan) -> bool:
         """Verify the objects that this plan loads and no earlier plan did. Returns False if a new plan is needed.
@@ -308,6 +323,7 @@ class Recovery:
             self._begun |= {each.shard for each in plan.shards}
             if self._barring and not self._barring.issuperset(self._survivors):
                 await self._checked_statuses()
+            self._check_compared()
             await self._safety.run(self._survivors, self._surveys, plan)  # in every round, because a node may have joined
             try:
                 await self._bar(sorted({*agreed.lost, *plan.lost}), plan)
