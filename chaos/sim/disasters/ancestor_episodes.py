@@ -13,12 +13,13 @@ from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, delete_b
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.core.replicas.unapplied import unapplied_splits
-from cluster.errors import NothingSurvives
+from cluster.errors import ArchiveDamaged, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview import recovery
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import RecoveryPlan
+from cluster.restore.catalog import read_catalog
 from cluster.shardmap.hashing import key_hash
 
 if TYPE_CHECKING:
@@ -156,6 +157,25 @@ async def archive_ahead_of_unapplied_cession(stage: Stage) -> None:
     stage.remove_cause(number)
     stage.use_archive()
     stage.resume_uploads(*stage.world.names)
+
+
+async def baseless_log_ahead_of_unapplied_cession(stage: Stage) -> None:
+    """Like `archive_ahead_of_unapplied_cession`, but the archive has neither a base of the parent nor its first entry."""
+    world = stage.world
+    child, number, written = await _lose_child_before_cession(stage, commands=10)
+    delete_bases(stage)
+    segments = read_catalog(world.stores.archive_of(world.machines.cluster), whole=True).lines[PARENT, 0].segments
+    first, objects = {each.name for each in segments if each.first == 1}, world.stores.bucket.objects
+    for path in [path for path in objects if path.partition("/")[2] in first]:
+        del objects[path]
+    with suppress(ArchiveDamaged):  # the deletion may leave a gap among the log objects, which is reported
+        plan = await stage.dry_run(N2, N3, N5, only=ALL, archive=True)
+        order = next(each for each in plan.shards if each.shard == child)
+        if order.archived is None and "archive has" not in order.caution:
+            raise Violation("losses", f"the archive has shard {child} up to {written}, but the plan keeps {order.kept}")
+    stage.remove_cause(number)
+    stage.use_archive()
+    stage.resume_uploads(*world.names)
 
 
 async def archive_just_ahead_of_unapplied_cession(stage: Stage) -> None:
