@@ -71,7 +71,28 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
         if order is not None and (copy.shard, copy.node) not in seen and _is_omitted(sources, copy, order):
             seen.add((copy.shard, copy.node))
             by_id[order.shard] = _warned(order, copy)
-    return tuple(map(_warned_of_history_gap, by_id.values()))
+    return tuple([_warned_of_history_gap(_warned_of_ancestors(sources, each)) for each in by_id.values()])
+
+
+def _warned_of_ancestors(sources: Sources, order: ShardRecovery) -> ShardRecovery:
+    """Return `order` with a warning if its source is an ancestor's copy, and an ancestor's archived log has more of the range.
+
+    Such a history starts at a lower hash, so the check of the range at its first hash does not cover this one.
+    """
+    if order.log_start == order.start or order.origin is Origin.NOTHING:
+        return order
+    at = order.start
+    kept = recency_at(at, order.log_start, order.extent, order.all_splits)
+    ends = [
+        (recency_at(at, each.start, each.extent, each.splits), each.shard)
+        for histories in sources.archived.values()
+        for each in histories
+        if each.start < at and (at < each.end or any(split.at <= at for split in each.splits))
+    ]
+    newest, shard = max(ends, default=(kept, order.shard))
+    if newest <= kept:
+        return order
+    return order.warned(f"the archive has entries of shard {shard} up to {newest[2]} that may be in this range: they are lost")
 
 
 def _warned_of_history_gap(order: ShardRecovery) -> ShardRecovery:
