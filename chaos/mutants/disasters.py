@@ -32,7 +32,7 @@ from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.overview import findings, recovery, recovery_messages, recovery_safety
 from cluster.placement import recovery as planner
-from cluster.placement import recovery_omissions, recovery_ranges, recovery_sources, surveys
+from cluster.placement import recovery_omissions, recovery_ranges, recovery_sources, recovery_timelines, surveys
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
@@ -216,7 +216,27 @@ def ceded_range_ranked_by_later_line(patch: Patch) -> None:
 
 @mutant("a parent cedes a range to the child that it has replaced", _in("abandoned-child-with-quorum"), checker="losses")
 def abandoned_child_takes_range_back(patch: Patch) -> None:
-    patch.set(recovery_ranges._Walk, "_check_not_taken_over", lambda *_: None)
+    patch.set(recovery_ranges, "check_not_abandoned", lambda *_: None)
+
+
+@mutant("a quorum in an abandoned timeline outranks the archive", _in("abandoned-timeline-with-quorum"), checker="losses")
+def abandoned_quorum_trusted(patch: Patch) -> None:
+    patch.set(recovery_ranges, "check_not_abandoned", lambda *_: None)
+
+
+@mutant("only a copy can show that a timeline is abandoned", _in("abandoned-timeline-without-archive"), checker="losses")
+def missed_recovery_overlooked(patch: Patch) -> None:
+    patch.set(recovery_timelines, "_missed_recoveries", lambda *_: ())
+
+
+@mutant("a late survivor is not compared with the archive", _in("abandoned-child-responds-late"), checker="losses")
+def late_survivor_not_compared(patch: Patch) -> None:
+    patch.set(recovery.Recovery, "_check_compared", lambda _: None)
+
+
+@mutant("a plan omits an ancestor's archived log", _in("baseless-log-ahead-of-unapplied-cession"), checker="losses")
+def archived_ancestor_unnamed(patch: Patch) -> None:
+    patch.set(recovery_omissions, "_warned_of_ancestors", lambda sources, order: order)
 
 
 @mutant("only running replicas make an unsurveyed node stop", _in("unknown-node-with-lost-logs"), checker="losses")
@@ -547,7 +567,7 @@ def base_dropped(patch: Patch) -> None:
 
 @mutant("a parent that has yet to cede a range outranks its child", _in("cession-behind-halt"), checker="losses")
 def ceded_range_in_new_line(patch: Patch) -> None:
-    for module in (recovery_ranges, surveys):
+    for module in (recovery_ranges, recovery_timelines, surveys):
         patch.set(module, "line_at", lambda at, line, splits: line)
 
 
@@ -722,7 +742,7 @@ def ranges_planned_once(patch: Patch) -> None:
 )
 def archived_child_ignored(patch: Patch) -> None:
     def histories(sources: Sources, shard: ShardId, start: int) -> Any:
-        is_restore = not sources._lost
+        is_restore = not sources.lost
         return before(sources, shard, start) if is_restore or start == 0 else []
 
     before = patch.set(Sources, "_histories", histories)

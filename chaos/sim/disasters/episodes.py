@@ -893,3 +893,11 @@ _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_with_q
 _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_behind_new_split)
 _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_beside_live_parent)
 _episode(archive=SMALL_BACKLOG, quiet=True, extra_ms=30_000.0)(ancestor_episodes.late_parent_beside_loaded_child)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_timeline_with_quorum)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=40_000.0)(
+    ancestor_episodes.abandoned_timeline_without_archive
+)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_responds_late)
+_episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
+    ancestor_episodes.baseless_log_ahead_of_unapplied_cession
+)
