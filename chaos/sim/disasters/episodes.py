@@ -900,3 +900,11 @@ _episode(archive=SMALL_BACKLOG, quiet=True, extra_ms=30_000.0)(ancestor_episodes
 _episode(quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_meets_corrupt_voters)
 _episode(quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_awaits_snapshot)
 _episode(nodes=4, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_parent_of_recovered_child)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_timeline_with_quorum)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=40_000.0)(
+    ancestor_episodes.abandoned_timeline_without_archive
+)
+_episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_responds_late)
+_episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
+    ancestor_episodes.baseless_log_ahead_of_unapplied_cession
+)
