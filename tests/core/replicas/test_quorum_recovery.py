@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 from collections.abc import Callable
 from types import SimpleNamespace
@@ -326,7 +327,7 @@ def test_a_split_that_the_survivor_of_the_system_shard_has_missed_comes_into_the
     world.run_until(lambda: child in [each.shard for each in node.core.metadata.current.shard_map.shards], 5_000)
 
 
-async def test_a_recovery_is_answered_when_the_survivor_has_finished_its_split() -> None:
+def test_a_recovery_is_answered_when_the_survivor_has_finished_its_split() -> None:
     """It was answered as soon as the survivor led. The next plan did not find the new shard, and the command said done."""
     world, _ = bereft_in_a_split("n1")
     node, lost = world.nodes[NodeId("n1")], ("n2", "n3", "n4")
@@ -337,7 +338,7 @@ async def test_a_recovery_is_answered_when_the_survivor_has_finished_its_split()
         world.run_until(holds)
 
     with mock.patch.object(admin_recovery, "wait_until", wait_until):
-        await admin_recovery.recover_shard(context, {"recovery": fields_of(order)})
+        asyncio.run(admin_recovery.recover_shard(context, {"recovery": fields_of(order)}))
     assert [each.shard for each in planned(world, *lost).shards] == [2]
 
 
