@@ -750,6 +750,7 @@ _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(erasure_episode
 _episode(archive=FREQUENT_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_after_restart)
 _episode(archive=TINY_LOGS_AND_BASES, uses_archive=False, quiet=True)(erasure_episodes.expired_erasure_before_fork)
 _episode(archive=TINY_LOGS_AND_BASES, uses_archive=False, quiet=True)(erasure_episodes.restarted_erasure_before_fork)
+_episode(archive=TINY_LOGS_AND_BASES, uses_archive=False, quiet=True)(erasure_episodes.later_erasure_before_fork)
 _episode(archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(erasure_episodes.erasure_in_gap_shipped_again)
 _episode(nodes=6, archive=SMALL_BACKLOG, uses_archive=False, quiet=True)(erasure_episodes.erasure_shipped_again_by_child)
 _episode(archive=PROMPT, quiet=True)(overlap_episodes.commands_before_orphan)

@@ -42,6 +42,29 @@ async def restarted_erasure_before_fork(stage: Stage) -> None:
     await _restore_before_fork(stage)
 
 
+async def later_erasure_before_fork(stage: Stage) -> None:
+    """A history is erased after the target time, and a survivor ships the erasure again in a timeline that stays stranded."""
+    await elect_and_archive(stage, system=N2)
+    at_ms = stage.world.true_wall_ms
+    await stage.housekeep()
+    await _erase_and_partition(stage)
+    await until(lambda: _has_markers(stage))
+    _expect_named(stage, at_ms, "before the recovery")
+    stage.stall_uploads(N1, prefix=BASES)
+    stage.destroy(N2, N3)
+    command = stage.world.loop.begin(stage.try_recovery(N2, N3))
+    await until(lambda: sum(f"/{ERASED}" in path for path in stage.world.stores.bucket.objects) > 1, every_s=0.0002)
+    command.cancel()
+    stage.destroy_all()
+    _expect_named(stage, at_ms, "after the recovery")
+
+
+def _expect_named(stage: Stage, at_ms: float, when: str) -> None:
+    plan = plan_restore(stage.world.stores.archive_of(stage.world.machines.cluster), at_ms)
+    if plan.omits(document := DocumentId(SPACE, KEY)) and document not in plan.erased.histories:
+        raise Violation("losses", f"{when}, a restore omits {KEY} without saying that only its history was erased")
+
+
 async def _restore_before_fork(stage: Stage) -> None:
     stage.stall_uploads(N1, prefix=BASES)
     stage.destroy(N2, N3)
