@@ -727,3 +727,8 @@ def _trust_file_flags(patch: Patch) -> None:
 @mutant("a parent's base after its split hides its earlier range", _in("parent-with-only-narrow-base"), checker="losses")
 def range_before_first_base_unknown(patch: Patch) -> None:
     patch.set(survivors, "_widened", lambda archive, catalog, ranges: dict(ranges))
+
+
+@mutant("a plan does not name a living document that it omits", _in("later-erasure-before-fork"), checker="losses")
+def omitted_document_unnamed(patch: Patch) -> None:
+    patch.set(erased, "_still_existing", lambda *_: set())

@@ -137,10 +137,17 @@ def erased_later(
         own = not_included(own)
         local.setdefault(shard.start, set()).update(own.values())
         later |= own
-    whole = {hashed for note, hashed in later.items() if note not in logged or not logged[note].history}
     owners = [(shard.start, past.lineage.line) for shard, past in restored]
-    histories = {logged[note].document for note, hashed in later.items() if hashed not in whole}
+    histories = _still_existing(archive.cluster, later, [*logged.values(), *[each for _, each in lines.reshipped_erasures()]])
     return Erased(archive.cluster, newest, owners, histories, local)
+
+
+def _still_existing(cluster: str, lost: Mapping[ErasedName, bytes], logged: Iterable[Erasure]) -> set[DocumentId]:
+    """Return the documents of which these erasures removed only the history. One erasure can have a marker in each timeline."""
+    histories = {(each.entry, each.offset, hash_of(cluster, each.document)): each.document for each in logged if each.history}
+    places = {(note.entry, note.offset, hashed) for note, hashed in lost.items()}
+    whole = {hashed for _, _, hashed in places - histories.keys()}
+    return {histories[place] for place in places if place[2] not in whole}
 
 
 def _owner_of(restored: Sequence[tuple[Shard, RestoreSource]], document: DocumentId) -> RestoreSource | None:
