@@ -87,7 +87,8 @@ class ObjectStore:
         self._cluster = cluster
         self._keys = keys
         self._root = _folder(url)
-        self._was_mounted = False
+        self._mount: Path | None = None
+        """The innermost mount point that the local root has been seen on."""
         self._library: Any = None if self._root is not None else _library()
         self._remote = None if self._root is not None else _open(self._library, url, credentials)
 
@@ -276,10 +277,11 @@ class ObjectStore:
             return self._remote
         if not self._root.is_dir():
             raise self._unavailable(FileNotFoundError("the directory does not exist"))
-        if os.path.ismount(os.path.realpath(self._root)):
-            self._was_mounted = True
-        elif self._was_mounted:
-            raise self._unavailable(OSError("the directory is no longer mounted; mount it, or restart to use it as it is"))
+        root = self._root.resolve()
+        mount = next(each for each in (root, *root.parents) if os.path.ismount(each))
+        if self._mount is not None and mount in self._mount.parents:
+            raise self._unavailable(OSError(f"{self._mount} is no longer mounted; mount it, or restart to use it as it is"))
+        self._mount = mount
         return FolderStore(self._root)
 
     def _make_durable(self, name: str) -> None:

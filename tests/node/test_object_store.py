@@ -228,10 +228,12 @@ def test_a_folder_that_is_not_there_is_never_made(tmp_path):
     assert store.create("a", b"") is Created.NEW
 
 
-def test_an_unmounted_folder_is_not_taken_for_an_empty_archive(tmp_path, monkeypatch):
-    mounts = {str(tmp_path.resolve())}
-    monkeypatch.setattr(os.path, "ismount", mounts.__contains__)
-    store = ObjectStore(str(tmp_path), "c1")
+@pytest.mark.parametrize("folder", ["", "moot"])
+def test_an_unmounted_folder_is_not_taken_for_an_empty_archive(tmp_path, monkeypatch, folder):
+    mounts = {tmp_path.resolve()}
+    monkeypatch.setattr(os.path, "ismount", lambda path: path in mounts or path == path.parent)
+    (tmp_path / folder).mkdir(exist_ok=True)
+    store = ObjectStore(str(tmp_path / folder), "c1")
     assert not store.has("a")
     mount = mounts.pop()
     for call in (lambda: store.create("a", b""), lambda: store.read("a")):
