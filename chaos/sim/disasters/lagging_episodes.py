@@ -1,0 +1,91 @@
+"""Episodes in which the last copy of a lost child is in a lagging copy of its parent. `episodes.py` registers them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from chaos.checkers.violation import Violation
+from chaos.sim.disasters.removal_episodes import FIRST, MIDDLE, N1, N2, N5, _fill_first, _lose_child
+from chaos.sim.disasters.survivor_episodes import damage_entry, restart_after
+from chaos.sim.disasters.traffic import KEYS, SPACE
+from cluster.core.node_core import NodeCore
+from cluster.errors import NodeAlive, QuorumStands
+from cluster.ids import LogIndex
+from cluster.overview.recovery import Recovery
+from cluster.shardmap.hashing import HASH_SPACE, key_hash
+
+if TYPE_CHECKING:
+    from chaos.sim.disasters.stage import Stage
+
+
+async def full_disk_hides_lost_child(stage: Stage) -> None:
+    """Like `snapshot_over_lost_child`, but N1 has no space for the snapshot. A recovery must not overlook the child."""
+    await _lag_behind_lost_child(stage)
+    error = await stage.try_recovery(N5)
+    if isinstance(error, QuorumStands):
+        raise Violation("repairs", f"the child has no replica, but the recovery says: {error.message}")
+    stage.world.nodes[N1].no_room = ""
+
+
+async def stopping_last_copy_of_lost_child(stage: Stage) -> None:
+    """Like `full_disk_hides_lost_child`, but the operator previews a recovery without N1, which has the child's last copy."""
+    await _lag_behind_lost_child(stage)
+    try:
+        await Recovery(stage.world.machines.places, frozenset({N1, N5})).plan()
+    except NodeAlive as error:
+        if "best copy" not in error.message:
+            raise Violation("losses", f"{N1} has the last copy of the child, but the preview says: {error.message}") from None
+    stage.world.nodes[N1].no_room = ""
+
+
+async def _lag_behind_lost_child(stage: Stage) -> None:
+    """Lose a child whose split N1 has missed. N1 then runs, but its full disk keeps it from catching up with the parent."""
+    node = stage.world.nodes[N1]
+    await _fill_first(stage, N2)
+    await stage.housekeep()  # N1 has synced all commands
+    stage.partition(N1)
+    behind = node.core.replicas[FIRST].raft.last_index
+    node.no_room = "the disk has no room (asked for by the simulation)"
+    await _lose_child(stage)
+    stage.partition(N1)
+    while (await stage.leader(FIRST)).core.replicas[FIRST].raft.snapshot.index <= behind:
+        await stage.write(stage.keys_in(FIRST))
+        (await stage.leader(FIRST)).ask(lambda core, now_ms: core.replicas[FIRST].cut_old_log(now_ms, core._turn))
+    stage.end_partitions()
+    for _ in range(5):
+        await stage.housekeep()
+    assert node.core.replicas[FIRST].cache.interval[1] == HASH_SPACE, "N1 still has the child's documents"
+
+
+async def checkpoint_hides_archived_parent(stage: Stage) -> None:
+    """A lost child has a reserve with a corrupt entry and one later checkpoint. The archive ends between the two."""
+    world, node = stage.world, stage.world.nodes[N1]
+    behind, ahead = [key for key in KEYS if key_hash(SPACE, key) >= MIDDLE][:2]
+    await _fill_first(stage, N2)
+    await stage.complete_archive()
+    node.ask(lambda core, now_ms: core.replicas[FIRST].checkpoint(core._turn))
+    await stage.ship()
+    first_unsaved = LogIndex(node.core.replicas[FIRST].applied + 1)
+    await stage.write([behind], times=2)
+    archived = world.nodes[N2].core.replicas[FIRST].applied
+    await stage.ship()
+    stage.stall_uploads(*world.names)
+    await stage.write([ahead], times=3)
+
+    def save(core: NodeCore, now_ms: float) -> None:
+        cache = core.replicas[FIRST].cache
+        for live in [live for live in cache.unsaved.values() if live.id == (SPACE, ahead)]:
+            cache.save(live, core._turn.batch)
+
+    node.ask(save)
+    await stage.ship()
+    stage.partition(N1)
+    await restart_after(stage, lambda: damage_entry(stage, first_unsaved))
+    await _lose_child(stage)
+    await stage.housekeep()
+    for each in (await stage.dry_run(N5, only=frozenset(), archive=True)).shards:
+        if each.kept[1] < archived and "archive has" not in each.caution:
+            what = f"keeps shard {each.shard} up to {each.kept[1]}, but the archive has it up to {archived}"
+            raise Violation("losses", f"the plan {what}, and says only: {each.caution}")
+    stage.use_archive()
+    stage.resume_uploads(*world.names)
