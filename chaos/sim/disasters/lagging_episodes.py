@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.removal_episodes import FIRST, MIDDLE, N1, N2, N5, _fill_first, _lose_child
+from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import damage_entry, restart_after
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.core.node_core import NodeCore
@@ -24,7 +25,8 @@ async def full_disk_hides_lost_child(stage: Stage) -> None:
     error = await stage.try_recovery(N5)
     if isinstance(error, QuorumStands):
         raise Violation("repairs", f"the child has no replica, but the recovery says: {error.message}")
-    stage.world.nodes[N1].no_room = ""
+    if stage.world.nodes[N1].no_room:
+        raise Violation("repairs", f"the recovery does not ask for disk space on {N1}")
 
 
 async def stopping_last_copy_of_lost_child(stage: Stage) -> None:
@@ -57,20 +59,28 @@ async def _lag_behind_lost_child(stage: Stage) -> None:
     assert node.core.replicas[FIRST].cache.interval[1] == HASH_SPACE, "N1 still has the child's documents"
 
 
+async def _until_applied(stage: Stage) -> None:
+    applied = (await stage.leader(FIRST)).core.replicas[FIRST].applied
+    await until(lambda: stage.world.nodes[N1].core.replicas[FIRST].applied >= applied)
+
+
 async def checkpoint_hides_archived_parent(stage: Stage) -> None:
     """A lost child has a reserve with a corrupt entry and one later checkpoint. The archive ends between the two."""
     world, node = stage.world, stage.world.nodes[N1]
     behind, ahead = [key for key in KEYS if key_hash(SPACE, key) >= MIDDLE][:2]
     await _fill_first(stage, N2)
     await stage.complete_archive()
+    await _until_applied(stage)
+    node.core.replicas[FIRST].cache._checkpoints = False  # until N1 restarts, it saves only what the script asks for
     node.ask(lambda core, now_ms: core.replicas[FIRST].checkpoint(core._turn))
     await stage.ship()
     first_unsaved = LogIndex(node.core.replicas[FIRST].applied + 1)
     await stage.write([behind], times=2)
-    archived = world.nodes[N2].core.replicas[FIRST].applied
+    archived = (await stage.leader(FIRST)).core.replicas[FIRST].applied
     await stage.ship()
     stage.stall_uploads(*world.names)
     await stage.write([ahead], times=3)
+    await _until_applied(stage)
 
     def save(core: NodeCore, now_ms: float) -> None:
         cache = core.replicas[FIRST].cache
@@ -78,11 +88,13 @@ async def checkpoint_hides_archived_parent(stage: Stage) -> None:
             cache.save(live, core._turn.batch)
 
     node.ask(save)
-    await stage.ship()
+    await stage.housekeep()  # N1 has synced the checkpoint
     stage.partition(N1)
     await restart_after(stage, lambda: damage_entry(stage, first_unsaved))
     await _lose_child(stage)
     await stage.housekeep()
+    (copy,) = node.core.recovery._survivors.copies(FIRST)
+    assert copy.last_index < archived < copy.saved, "the archive ends between the log and the checkpoint"
     for each in (await stage.dry_run(N5, only=frozenset(), archive=True)).shards:
         if each.kept[1] < archived and "archive has" not in each.caution:
             what = f"keeps shard {each.shard} up to {each.kept[1]}, but the archive has it up to {archived}"
