@@ -82,7 +82,7 @@ def _warned_of_ancestors(sources: Sources, order: ShardRecovery) -> ShardRecover
     if order.log_start == order.start or order.origin is Origin.NOTHING:
         return order
     at = order.start
-    kept = recency_at(at, order.log_start, order.extent, order.all_splits)
+    kept = recency_at(at, order.log_start, order.log_extent, order.all_splits)
     ends = [
         (recency_at(at, each.start, each.extent, each.splits), each.shard)
         for histories in sources.archived.values()

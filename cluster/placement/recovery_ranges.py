@@ -26,12 +26,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 
-from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration
+from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration, StorageFull
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.recovery_plan import Cession, Origin, ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.recovery_timelines import check_not_abandoned
-from cluster.placement.surveys import SurvivingReplica, line_at, recency_at
+from cluster.placement.surveys import StoredCopy, SurvivingReplica, line_at, recency_at
 from cluster.shardmap.hashing import HASH_SPACE
 
 
@@ -42,9 +42,9 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, 
     only: see `plan_recovery`.
     adopts: whether to use archived shards that appear in neither a map nor a split. A restore has already chosen among those.
 
-    Raises any error of `Sources.best` or `check_not_abandoned`, NothingSurvives if a stale replica has the newest copy of a
-    range, InvalidRequest if a survivor's release cannot execute the plan, and StaleConfiguration while a shard with a quorum
-    has yet to split off a range that has no survivor.
+    Raises any error of `Sources.best`, `check_not_abandoned` or `_check_caught_up`, NothingSurvives if a stale replica has the
+    newest copy of a range, InvalidRequest if a survivor's release cannot execute the plan, and StaleConfiguration while a shard
+    with a quorum has yet to split off a range that has no survivor.
     """
     if not sources.starts or any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
         return _without_ranges(sources, only)
@@ -120,6 +120,27 @@ def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardI
     return NothingSurvives(". ".join([what, *remedies]), shards=child)
 
 
+def _check_caught_up(sources: Sources, found: ShardRecovery, lagging: Sequence[StoredCopy]) -> None:
+    """Raise an error if a shard without a replica has its best copy in a lagging replica of an ancestor that has a quorum.
+
+    That copy becomes a source once the replica applies the split, or is copied to a reserve before a snapshot. Raises
+    NothingSurvives if a fault or another reserve prevents that, StorageFull if a full disk does, and else StaleConfiguration.
+    """
+    copies = [each for each in lagging if each.replica.end > found.start and not each.replica.is_corrupt]
+    copies = [each for each in copies if found.origin is Origin.NOTHING or each.exceeds(found.continuation)]
+    if sources.replicas(found.shard) or not copies:
+        return
+    copy = max(copies, key=lambda each: (each.start, each.replica.newness))
+    node, shard = copy.node, copy.replica.shard
+    if copy.replica.unwell or any((node, shard) == (other, each.shard) for other, each in sources.doubled):
+        raise _unusable_copy(sources, found.shard, node, shard)
+    what = f"the best copy of shard {found.shard} is on {node}, in a replica of shard {shard} that has not applied the split"
+    otherwise = f". To give it up, {sources.stopping([node])}" if sources.can_spare([node]) else ""
+    if sources.surveys[node].no_room:
+        raise StorageFull(f"{what}. To keep it, free up disk space on {node}, and repeat this command{otherwise}")
+    raise StaleConfiguration(f"{what}. To keep it, repeat this command when {node} has caught up{otherwise}")
+
+
 def _check_covers(owners: Sequence[tuple[ShardId, int, int]], planned: Mapping[ShardId, ShardRecovery]) -> None:
     """Assert that every hash has one owner, no ID has two ranges, and each source covers its whole range."""
     ranges = {shard: (start, end) for shard, start, end in owners}
@@ -169,6 +190,8 @@ class _Walk:
         """The survivors to the left that extend past the current hash, each with the end of the range that it holds."""
         self._furthest: tuple[int, ShardId] = 0, SYSTEM_SHARD
         """The highest range end among the shards to the left that have a quorum, and the shard that has it."""
+        self._lagging: list[StoredCopy] = []
+        """The replicas of those shards that have not applied a split which another replica has."""
         self.owners: list[tuple[ShardId, int, int]] = []
         """The (shard, start, end) of all ranges so far."""
 
@@ -187,11 +210,14 @@ class _Walk:
         """Skip a shard that has a quorum. Returns the start of the next range that may need a source."""
         check_not_abandoned(self._sources, shard, at)
         self._cede(shard, at, creates=False)
-        replicas = self._sources.replicas(shard).values()
-        fork = max(replicas, key=lambda replica: replica.newness).recovered
-        self._furthest = max(self._furthest, (min(replica.end for replica in replicas if replica.recovered == fork), shard))
-        # A replica that has not applied a split yet creates the child when it does.
-        end = min(max(replica.end for replica in replicas if replica.recovered == fork), _next(self._held, at))
+        replicas = self._sources.replicas(shard)
+        fork = max(replicas.values(), key=lambda replica: replica.newness).recovered
+        copies = [StoredCopy(node, at, replica) for node, replica in replicas.items() if replica.recovered == fork]
+        # A lagging replica does not extend the range, because it may never apply the split.
+        end = min(each.replica.end for each in copies)
+        self._lagging += [each for each in copies if each.replica.end > end]
+        self._furthest = max(self._furthest, (end, shard))
+        end = min(end, _next(self._held, at))
         if end not in self._firm and not self._sources.is_accounted_for(shard):
             return _next(self._firm, end)  # the unresponsive voter may have the child
         return end
@@ -222,6 +248,7 @@ class _Walk:
             raise StaleConfiguration(
                 f"shard {owner} still holds the documents of shard {shard}, because it has not applied the split yet"
             )
+        _check_caught_up(sources, found, self._lagging)
         self._cede(shard, at, creates=found.origin is Origin.PARENT)
         if found.origin is Origin.SURVIVOR:
             self._reaching.append((shard, found.end))

@@ -23,6 +23,7 @@ from cluster.placement.surveys import (
     SurvivingReplica,
     UnsafeIsolation,
     line_at,
+    recency_at,
 )
 from cluster.raft.lineage import next_line
 
@@ -226,16 +227,27 @@ class Sources:
             if each.node not in nodes:
                 remaining.setdefault(each.replica.shard, []).append(each.replica)
         shards = {
-            copy.shard
+            shard
             for copy in [each.replica for each in self.copies if each.node in nodes]
-            if (copy.stopped or not self._serves_without(copy.shard, nodes))
-            and not any(_can_replace(other, copy) for other in remaining.get(copy.shard, ()))
+            if not any(_can_replace(other, copy) for other in remaining.get(copy.shard, ()))
+            for shard in self._unserved(copy, nodes)
         }
         advice = "a stopped node saves no safety copy, so keep its data directory"
         if not shards:
             return advice
         which = f"{'shard' if len(shards) == 1 else 'shards'} {', '.join(map(str, sorted(shards)))}"
         return f"a recovery without {','.join(sorted(nodes))} loses the best copy of {which}; {advice}"
+
+    def _unserved(self, copy: SurvivingReplica, nodes: Collection[NodeId]) -> set[ShardId]:
+        """Return the shards that may need a copy because they do not serve their part of its range without these nodes."""
+        if copy.stopped or not self._serves_without(copy.shard, nodes):
+            return {copy.shard}
+        start = self.starts.get(copy.shard, 0)
+        parts = {copy.shard, *[shard for shard, at in self.starts.items() if start < at < copy.end]}
+        serving = {shard for shard in parts if self._serves_without(shard, nodes)}
+        ends = {min([each.end for each in self.replicas(shard).values()], default=copy.end) for shard in serving}
+        has_unknown_part = any(end < copy.end for end in ends.difference(map(self.starts.get, parts)))
+        return parts - serving | ({copy.shard} if has_unknown_part else set())
 
     def _serves_without(self, shard: ShardId, nodes: Collection[NodeId]) -> bool:
         replicas = self.replicas(shard)
@@ -299,7 +311,7 @@ class Sources:
             return None
         usable = [each for each in self.copies_at[start] if each.replica.stopped and not each.replica.is_corrupt]
         usable = [each for each in usable if not _is_halt_passed(each, usable, found)]
-        newer = [each for each in usable if found is None or each.exceeds(found.continuation)]
+        newer = [each for each in usable if found is None or _improves_on(each, found)]
         if not newer:
             return None
         copy = max(newer, key=partial(_reserve_merit, start))
@@ -519,7 +531,15 @@ def _can_replace(other: SurvivingReplica, copy: SurvivingReplica) -> bool:
     halts_earlier = 0 < other.halted_at < (copy.halted_at or copy.last_index + 1)
     is_faultier = halts_earlier or (other.is_corrupt and not copy.is_corrupt) or bool(_outvoted(other) - _outvoted(copy))
     has_history = other.history_gap in (NO_GAP, copy.history_gap)
-    return has_history and other.end >= copy.end and not (is_faultier or copy.has_more_than(other.extent))
+    return has_history and other.end >= copy.end and not (is_faultier or copy.has_more_than(other.log_extent))
+
+
+def _improves_on(copy: StoredCopy, found: ShardRecovery) -> bool:
+    """Return whether a reserve is a better source than `found`. Checkpoints do not make up for a shorter log."""
+    replica, at = copy.replica, found.start
+    own = recency_at(at, copy.start, replica.log_extent, replica.splits)
+    is_shorter = own < recency_at(at, found.log_start, found.log_extent, found.all_splits)
+    return copy.exceeds(found.continuation) and not (is_shorter and replica.saved > replica.last_index)
 
 
 def _outvoted(replica: SurvivingReplica) -> set[str]:

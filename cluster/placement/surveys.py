@@ -170,6 +170,11 @@ class SurvivingReplica:
         return self.line, self.last_term, self.last_index
 
     @property
+    def log_extent(self) -> Extent:
+        """The end of its log. Beyond that, it has only the commands of some documents."""
+        return Extent(*self.newness)
+
+    @property
     def extent(self) -> Extent:
         return Extent(self.line, self.last_term, max(self.last_index, self.saved))
 

@@ -25,6 +25,7 @@ from cluster.errors import (
     NodeAlive,
     NothingSurvives,
     QuorumStands,
+    StorageFull,
 )
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.overview.calls import ask_one
@@ -205,6 +206,12 @@ class DisasterOperator:
         except LossIncomplete as error:
             missing = error.details["missing"]
             return bool(missing) and await self.recover(",".join([*sorted(lost), *missing.split(", ")]), only, skip=skip)
+        except StorageFull as error:
+            if (advice := re.search(r"To keep it, free up disk space on (\w+)", error.message)) is None:
+                raise
+            self._types(f"rm (to free up disk space on {advice[1]})")
+            world.nodes[NodeId(advice[1])].no_room = ""
+            return True
         except NothingSurvives as error:
             advice = re.search(r"(\w+) has more of shard .*: restart it|To keep it, restart (\w+)", error.message)
             if advice and error.message not in self._restarted_for:
