@@ -316,6 +316,25 @@ def cost_of_stopping_omitted(patch: Patch) -> None:
     patch.set(Sources, "_serves_without", lambda *_: True)
 
 
+@mutant("a serving parent excuses the last copy of its child", _in("stopping-last-copy-of-lost-child"), checker="losses")
+def wider_copy_excused(patch: Patch) -> None:
+    patch.set(Sources, "_unserved", lambda sources, copy, nodes: {copy.shard} if copy.stopped else set())
+
+
+@mutant("a lagging replica is trusted to apply its split", _in("full-disk-hides-lost-child"), checker="repairs")
+def lagging_replica_hides_child(patch: Patch) -> None:
+    def skip(walk: recovery_ranges._Walk, shard: ShardId, at: int) -> Any:
+        return max(before(walk, shard, at), *[each.end for each in walk._sources.replicas(shard).values()])
+
+    before = patch.set(recovery_ranges._Walk, "_skip", skip)
+
+
+@mutant("one checkpoint counts as a whole log", _in("checkpoint-hides-archived-parent"), checker="losses")
+def checkpoint_hides_archive(patch: Patch) -> None:
+    patch.set(recovery_sources, "_improves_on", lambda copy, found: copy.exceeds(found.continuation))
+    patch.set(recovery_omissions, "_warned_of_ancestors", lambda sources, order: order)  # that check would name the archive
+
+
 @mutant("a lagging replica counts as a substitute for a stopped one", _in("blocked-on-both-survivors"), checker="losses")
 def any_copy_is_a_substitute(patch: Patch) -> None:
     patch.set(recovery_sources, "_can_replace", lambda *_: True)

@@ -30,6 +30,7 @@ refill_episodes.py     episodes in which a node uploads objects again that the s
 identity_episodes.py   episodes in which the archive does not belong to the running cluster
 isolation_episodes.py  episodes in which a command is isolated after the leader has run it
 upgrade_episodes.py    episodes in which a command is isolated during an upgrade from release 0.3
+lagging_episodes.py    episodes in which a lagging copy of a parent is the last copy of its child
 line_episodes.py       episodes in which nodes are lost while a timeline is only partly archived
 load_episodes.py       episodes in which a node could install a base without all of its checkpoints
 overlap_episodes.py    episodes in which the archived histories of two shards cover the same hashes

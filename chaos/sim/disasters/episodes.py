@@ -23,6 +23,7 @@ from chaos.sim.disasters import (
     history_episodes,
     identity_episodes,
     isolation_episodes,
+    lagging_episodes,
     line_episodes,
     load_episodes,
     overlap_episodes,
@@ -882,6 +883,9 @@ _episode(nodes=4, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_voter
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_parent_of_lost_child)
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_of_lost_child)
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.snapshot_over_lost_child)
+_episode(nodes=5, quiet=True, extra_ms=40_000.0)(lagging_episodes.full_disk_hides_lost_child)
+_episode(nodes=5, quiet=True, extra_ms=40_000.0)(lagging_episodes.stopping_last_copy_of_lost_child)
+_episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=40_000.0)(lagging_episodes.checkpoint_hides_archived_parent)
 _episode(quiet=True, extra_ms=60_000.0)(unsurveyed_episodes.unknown_node_without_metadata)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
     ancestor_episodes.archive_ahead_of_unapplied_cession
