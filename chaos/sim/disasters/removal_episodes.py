@@ -312,3 +312,22 @@ async def replaced_parent_of_recovered_child(stage: Stage) -> None:
     if len(voters) == 1 and FIRST not in stage.world.nodes[N1].core.recovery.reserved:
         raise Violation("losses", f"{N1} has erased its reserve, although the recovered shard {child} has only one copy")
     stage.restart(N1)
+
+
+async def learner_splits_off_lost_child(stage: Stage) -> None:
+    """N4 is the learner of an unfinished move, and misses a split. It applies the split when the child is lost."""
+    node = stage.world.nodes[N4]
+    await _fill_first(stage, N2)
+    stage.world.nodes[N2].core.changes.has_files = lambda _, name, __: name != N4  # keeps N4 a learner
+    written = stage.world.nodes[N2].core.replicas[FIRST].applied
+    move = stage.world.loop.begin(stage.move(FIRST, N1, N4))
+    await until(lambda: FIRST in node.core.replicas and node.core.replicas[FIRST].applied >= written)
+    move.cancel()
+    await stage.housekeep()  # N4 has synced all commands
+    stage.partition(N4)
+    await _lose_child(stage, stopped=N4)
+    node.restart()
+    await stage.write(stage.keys_in(FIRST))
+    await until(lambda: node.up and FIRST in node.core.replicas and node.core.replicas[FIRST].cache.interval[1] == MIDDLE)
+    if dead := (await stage.dry_run(N5, only=frozenset())).dead:
+        raise Violation("losses", f"{N4} has deleted the last copy of shard {dead[0]} by applying its split")
