@@ -327,7 +327,8 @@ async def learner_splits_off_lost_child(stage: Stage) -> None:
     stage.partition(N4)
     await _lose_child(stage, stopped=N4)
     node.restart()
-    await stage.write(stage.keys_in(FIRST))
-    await until(lambda: node.up and FIRST in node.core.replicas and node.core.replicas[FIRST].cache.interval[1] == MIDDLE)
+    while not (node.up and FIRST in node.core.replicas and node.core.replicas[FIRST].cache.interval[1] == MIDDLE):
+        await stage.write(stage.keys_in(FIRST))  # a quiescent leader does not tell a reopened learner what is committed
+        await stage.housekeep()
     if dead := (await stage.dry_run(N5, only=frozenset())).dead:
         raise Violation("losses", f"{N4} has deleted the last copy of shard {dead[0]} by applying its split")
