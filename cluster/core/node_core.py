@@ -71,6 +71,7 @@ from cluster.core.replicas.lagging import LaggingReplicas
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.log_retention import LogRetention
 from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.narrowing import Narrowing
 from cluster.core.replicas.peer_failures import PeerFailures
 from cluster.core.replicas.purger import Purger
 from cluster.core.replicas.quorum_recovery import QuorumRecovery
@@ -239,6 +240,7 @@ class NodeCore:
         reserves_aside = ReservesAside(context, files, self._held, copy_shard, read_salvage)
         second_copies = SecondCopies(context)
         reserves = Reserves(context, self._held, reserves_aside, second_copies)
+        narrowing = Narrowing(context, self._held, reserves_aside, reserves, second_copies)
         self._lost_logs = LostLogs(context, self._held, reserves, self.changes, read_salvage, blank=blank)
         self.lagging = LaggingReplicas(context, transfers)
         self.halts = Halts(context)
@@ -257,6 +259,7 @@ class NodeCore:
             context,
             self._held,
             reserves,
+            narrowing,
             self.routes.locate,
             self.placement.map_sync.report_split,
             self.divergences,
@@ -314,6 +317,7 @@ class NodeCore:
             self.divergences,
             self._lifecycle,
             reserves,
+            narrowing,
             self.halts,
             self.lagging,
             LogRetention(context, config.log_kept_ms, lambda: self.short_of_room, now_ms),

@@ -10,6 +10,9 @@ moved.
 
 Invariant: the child exists on this node if and only if the parent has been split on this node, because one batch stores both.
 Only a recovery can load the child earlier (`SplitStaging.superseded`).
+
+A replica that was no voter at the split creates no child. It may have the last copy of the child's documents by the time it
+applies the entry, so it waits until the node core sets `superseded` too (`cluster.core.replicas.narrowing`).
 """
 
 from __future__ import annotations
@@ -34,6 +37,8 @@ from cluster.shardmap.map import Placement, Shard, Split
 
 if TYPE_CHECKING:
     from cluster.shard.replica import ShardReplica
+
+_AWAITS_RELEASE = "it is waiting for a split-off shard to confirm its copies"
 
 
 class Child(Struct, frozen=True):
@@ -102,12 +107,13 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
         replica.request_tracker.split_applied(index, turn, moved=False)
         return True  # this replica's state is already from after the split
     heir = _id_in_new_shard(replica, entry.configuration, index)
-    if heir is not None and prepare(replica, split).superseded:
+    # A split without voters is part of a recovery, which has already kept a reserve.
+    if not entry.configuration.voters or prepare(replica, split).superseded:
         heir = None
-    if heir is not None:
+    else:
         staging = prepare(replica, split)
-        if not staging.copied or replica.stored.clears:
-            why = f"documents of shard {split.child} are being copied"
+        if heir is None or not staging.copied or replica.stored.clears:
+            why = _AWAITS_RELEASE if heir is None else f"documents of shard {split.child} are being copied"
             replica.health = replica.health.after(HealthEvent.COPIES_MISSING, why)
             staging.awaited = True
             return False
@@ -117,6 +123,11 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
     replica.cache.last_split = ":".join([str(part) for part in (split.shard, split.at, split.child, end)])
     replica.request_tracker.split_applied(index, turn, moved=replica.leads)
     return True
+
+
+def awaits_release(replica: ShardReplica) -> bool:
+    """Whether apply has stopped at a split that would delete the child's documents without creating the child here."""
+    return replica.health.stalled == _AWAITS_RELEASE
 
 
 def is_unconfirmed(replica: ShardReplica) -> bool:

@@ -17,6 +17,7 @@ survivors          describes this node's replicas to a recovery, and rejects a p
 quorum_recovery    makes a replica the only voter of a shard that has permanently lost its quorum
 archived_replicas  loads archived data, or a range of a reserve, into that replica beforehand
 reserves           keeps the replicas that a recovery removed until the shard has a second copy
+narrowing          delays the deletion of a split-off range from a replica until that range has another copy
 second_copies      asks the voters of a shard whether it has such a copy
 aside              moves a reserve to other keys to make way for a new replica, and back
 unapplied          finds the splits that a replica has logged but not applied

@@ -98,9 +98,14 @@ class ReservesAside:
         """Whether a copy in either direction is in progress."""
         return shard in self._moving
 
+    @property
+    def lacks_room(self) -> bool:
+        """Whether the disk is full, which pauses all copies."""
+        return bool(self._files.no_room)
+
     def is_stalled(self, shard: ShardId) -> bool:
         """Whether a replica is suspended for a copy that a full disk has paused."""
-        return shard in self._held.suspended and bool(self._files.no_room)
+        return shard in self._held.suspended and self.lacks_room
 
     def is_returning(self, shard: ShardId) -> bool:
         """Whether a reserve is being copied back to the shard's keys, in which case no replica may be created."""
@@ -132,6 +137,7 @@ class ReservesAside:
         del self._held.aside[shard]
         self._held.suspended.discard(shard)
         self._moving.pop(shard, None)
+        self._faults.pop(shard, None)
         self._salvages.pop(shard, None)
 
     def tick(self, now_ms: float) -> None:

@@ -15,6 +15,7 @@ from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.lagging import LaggingReplicas
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.log_retention import LogRetention
+from cluster.core.replicas.narrowing import Narrowing
 from cluster.core.replicas.purger import Purger
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.snapshot.transfers import Transfers
@@ -37,6 +38,7 @@ class Housekeeping:
         divergences: DivergenceDetector,
         lifecycle: ReplicaLifecycle,
         reserves: Reserves,
+        narrowing: Narrowing,
         halts: Halts,
         lagging: LaggingReplicas,
         log_retention: LogRetention,
@@ -49,6 +51,7 @@ class Housekeeping:
         self._divergences = divergences
         self._lifecycle = lifecycle
         self._reserves = reserves
+        self._narrowing = narrowing
         self._halts = halts
         self._lagging = lagging
         self._log_retention = log_retention
@@ -77,7 +80,9 @@ class Housekeeping:
         if now_ms >= self.due_ms:
             self.due_ms = now_ms + EVERY_MS
             self._lifecycle.inquire(context.connected)
+            self._narrowing.make_reserves()
             self._reserves.release()
+            self._narrowing.ask()
             self._lagging.look(now_ms)
             self._log_retention.look(now_ms)
             context.schedule.begin_housekeeping()

@@ -192,7 +192,9 @@ class ReplicaLifecycle:
             self._reserves.keep(shard, item.term, is_vouched_for=True)
         if shard not in self._held.reserves and not self._has_lost_data(shard):
             return False
-        # After two recoveries, the earlier reserve may be the better one. The plan has named the other.
+        if self._needs_both(shard):
+            return True
+        # The earlier reserve may be the better one.
         if self._keeps_aside(shard):
             return False
         # The earlier reserve would be overwritten. If a split-off shard still depends on it, the invitation has to wait.
@@ -208,6 +210,16 @@ class ReplicaLifecycle:
         """Whether a lost replica has any entries or checkpoints. Until it is replaced, they may be the last copy."""
         salvage = self._lost_logs.salvage(shard)
         return salvage is not None and bool(salvage.last_index if isinstance(salvage, Salvage) else salvage.saved)
+
+    def _needs_both(self, shard: ShardId) -> bool:
+        """Whether a stopped copy and the reserve that is set aside must both stay, because either may have unique documents."""
+        copies = self._survivors.copies(shard)
+        if len(copies) <= 1 or self._reserves.may_drop_either(shard):
+            return False
+        best, other = copies
+        if other.is_corrupt and self._aside.is_corrupt(shard) and self._ends_at_split(shard):
+            return False
+        return best.is_corrupt or other.is_corrupt or other.end > best.end
 
     def _keeps_aside(self, shard: ShardId) -> bool:
         """Whether the reserve that is set aside is kept, rather than the one in place."""
@@ -226,6 +238,8 @@ class ReplicaLifecycle:
             return Vacancy.PENDING
         if shard not in self._held.reserves:
             return self._vacate_lost(shard)
+        if self._needs_both(shard):
+            return Vacancy.TAKEN
         if self._keeps_aside(shard):
             self._held.erase_reserve(shard)
         elif self._aside.is_corrupt(shard):

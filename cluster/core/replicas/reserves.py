@@ -16,8 +16,7 @@ If the node is invited to the shard again, the reserve is set aside for the new 
 A recovery also deletes a part of its source, if that predates a split whose child continues from another source. The source
 is first copied aside as a reserve, even if the child is healthy: a halt can delay the deletion until the child is lost.
 
-A snapshot likewise deletes a part of a replica that has missed a split. It waits until the split-off shards confirm their
-copies, or else until the replica is copied aside.
+A snapshot, or a split that creates no child here, can need such a copy too (`cluster.core.replicas.narrowing`).
 
 Invariant: a reserve is kept until the documents of its range and their command history have a second copy: either the voters
 confirm that for all of it (`cluster.core.replicas.second_copies`), or this node's new replica has everything up to the
@@ -27,7 +26,6 @@ recovery. A shard that has only one voter by design needs no second copy.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 
 from msgspec.structs import replace
@@ -49,28 +47,8 @@ from cluster.shardmap.map import Shard
 NO_REPLICA = ReplicaId(0)
 _RECOVERED = "it was removed by a recovery"
 _REPLACED = "it was removed from its shard"
-_NARROWED = "a snapshot has replaced it"
+NARROWED = "a snapshot has replaced it"
 """These reasons are stored in `Held.why`, and select the rules for a reserve. Do not reword them."""
-
-CONFIRM_ROUNDS = 2
-"""The number of housekeeping rounds for which a narrower snapshot awaits confirmations before its replica is copied aside."""
-
-RETRY_ROUNDS = 60
-"""The number of housekeeping rounds after which a copy that has filled the disk is tried again."""
-
-
-@dataclass(slots=True)
-class _Narrowing:
-    """A replica that is receiving a snapshot without its hashes from `end` onward.
-
-    rounds: the housekeeping rounds that remain before the replica is copied aside.
-    copied: the term and index of its last entry when it was copied. A corrupt copy cannot tell.
-    """
-
-    replica: ReplicaId
-    end: int
-    rounds: int = CONFIRM_ROUNDS
-    copied: tuple[Term, LogIndex] | None = None
 
 
 class Reserves:
@@ -85,8 +63,6 @@ class Reserves:
         self._held = held
         self._aside = aside
         self._second_copies = second_copies
-        self._narrowing: dict[ShardId, _Narrowing] = {}
-        held.guard_narrowing(self.may_narrow)
 
     def keep(self, shard: ShardId, term: Term, *, is_vouched_for: bool) -> bool:
         """Turn a running or lost replica that was removed by `term` into a reserve, if one is needed.
@@ -101,13 +77,13 @@ class Reserves:
         is_recovered = skips_terms(own, term)
         if is_vouched_for and not is_recovered:
             return False
-        if replica is not None and self._is_in_handover(shard):
+        if replica is not None and self.is_in_handover(shard):
             return True
-        reserve = _reserve_of(record, replica, max(own, term), _RECOVERED if is_recovered else _REPLACED)
+        reserve = reserve_of(record, replica, max(own, term), _RECOVERED if is_recovered else _REPLACED)
         if self._is_replicated(reserve):
             return False
         if replica is not None:
-            if _is_empty(replica):
+            if is_empty(replica):
                 return False
             if fault := replica.health.damaged or replica.health.diverged:
                 replica.stored.note_damage(fault, self._turn.batch)  # otherwise a salvage could hide the fault
@@ -120,13 +96,13 @@ class Reserves:
 
     def keep_lost_aside(self, shard: ShardId, term: Term) -> None:
         """Start to set aside the data of a lost replica. Its loss stays recorded, so that the leader goes on replacing it."""
-        self._aside.set_aside(shard, _reserve_of(self._held.lost[shard], None, term, _REPLACED))
+        self._aside.set_aside(shard, reserve_of(self._held.lost[shard], None, term, _REPLACED))
 
     def has_quorum(self, leader: ShardReplica) -> bool:
         """See `SecondCopies.has_quorum`."""
         return self._second_copies.has_quorum(leader)
 
-    def _is_in_handover(self, shard: ShardId) -> bool:
+    def is_in_handover(self, shard: ShardId) -> bool:
         """Whether a local replica is handing history over to its child, or is that child.
 
         A stopped parent hands nothing over, and a parent deletes the history of a stopped child.
@@ -154,63 +130,12 @@ class Reserves:
         """
         record, replica = self._held.records[shard], self._replicas[shard]
         copied = self._aside.salvage(shard)
-        if _is_empty(replica) or (_is_faulty(replica) and copied is not None):  # a faulty copy displaces no earlier one
+        if is_empty(replica) or (is_faulty(replica) and copied is not None):  # a faulty copy displaces no earlier one
             return
         if self._all_in(end, record.shard.end, self._is_local) or self.is_aside_needed(shard, record.shard.end):
             return
-        if not isinstance(copied, Salvage) or (copied.last_term, copied.last_index) != _log_end(replica):
-            self._aside.copy_aside(_reserve_of(record, replica, term, _RECOVERED))
-
-    def may_narrow(self, replica: ShardReplica, end: int) -> bool:
-        """Return whether a snapshot may delete a replica's hashes from `end` onward. If not, start to make that safe."""
-        if _is_empty(replica):
-            return True
-        waiting = self._narrowing.setdefault(replica.id, _Narrowing(replica.replica, end))
-        waiting.end = end
-        self._second_copies.ask_also(self._split_off(replica.id, end))
-        return self._outlives_snapshot(replica, waiting)
-
-    def _split_off(self, shard: ShardId, end: int) -> tuple[Shard, ...]:
-        return self._router.map.starting_in(end, self._held.records[shard].shard.end)
-
-    def _outlives_snapshot(self, replica: ShardReplica, waiting: _Narrowing) -> bool:
-        """Whether the hashes that a snapshot deletes are in the split-off shards, or in a reserve that is as recent."""
-        record = self._held.records[replica.id]
-        reserve = _reserve_of(record, replica, replica.raft.term, _NARROWED)
-        if self._all_in(waiting.end, record.shard.end, partial(self._is_spare, reserve)):
-            return True
-        copied = self._aside.salvage(replica.id)
-        if copied is None or (aside := self._held.aside[replica.id].reserve).shard.end < record.shard.end:
-            return False
-        is_own = (aside.lost, aside.shard.end) == (record.replica, record.shard.end)
-        if is_own and (_is_faulty(replica) or waiting.copied == _log_end(replica)):  # a faulty copy displaces no earlier one
-            return True
-        return isinstance(copied, Salvage) and (copied.last_term, copied.last_index) >= _log_end(replica)
-
-    def _prepare_narrowing(self, shard: ShardId, waiting: _Narrowing) -> None:
-        """Copy a replica aside if its snapshot has waited in vain."""
-        record, replica, aside = self._held.records[shard], self._replicas.get(shard), self._held.aside.get(shard)
-        if replica is None and record.replica == waiting.replica:
-            if self._aside.is_stalled(shard) and aside is not None and aside.reserve.why == _NARROWED:
-                self._aside.erase(shard)  # the replica resumes, and a confirmation needs no disk space
-                waiting.rounds, waiting.copied = RETRY_ROUNDS, None
-        elif replica is None or replica.replica != waiting.replica or not _awaits_snapshot(replica, waiting.end):
-            del self._narrowing[shard]
-        elif not self._outlives_snapshot(replica, waiting):
-            waiting.rounds -= 1
-            if waiting.rounds <= 0 and self._may_copy(replica):
-                waiting.copied = _log_end(replica)
-                self._aside.copy_aside(_reserve_of(record, replica, replica.raft.term, _NARROWED))
-
-    def _may_copy(self, replica: ShardReplica) -> bool:
-        """Whether a replica can be copied aside now. It displaces only an earlier copy of itself that it supersedes."""
-        if replica.health.no_room or self._is_in_handover(replica.id):
-            return False
-        aside = self._held.aside.get(replica.id)
-        if aside is None:
-            return True
-        is_earlier = aside.reserve.lost == replica.replica and not _is_faulty(replica)
-        return is_earlier and not self.is_aside_needed(replica.id, replica.cache.interval[1])
+        if not isinstance(copied, Salvage) or (copied.last_term, copied.last_index) != log_end(replica):
+            self._aside.copy_aside(reserve_of(record, replica, term, _RECOVERED))
 
     def delays_split(self, parent: ShardReplica, staging: SplitStaging) -> bool:
         """Copy a parent aside before it splits beside a corrupt reserve of the child. Returns whether the split must wait.
@@ -228,7 +153,17 @@ class Reserves:
     def is_aside_needed(self, shard: ShardId, end: int) -> bool:
         """Return whether the reserve that is set aside has hashes from `end` onward that lack a second copy."""
         aside = self._held.aside.get(shard)
-        return aside is not None and not self._all_in(end, aside.reserve.shard.end, partial(self._is_spare, aside.reserve))
+        return aside is not None and not self.is_spare_from(aside.reserve, end)
+
+    def is_spare_from(self, reserve: Held, start: int) -> bool:
+        """Return whether the split-off shards have other copies of a reserve's hashes from `start` onward."""
+        return self._all_in(start, reserve.shard.end, partial(self._is_spare, reserve))
+
+    def may_drop_either(self, shard: ShardId) -> bool:
+        """Return whether a plan has named one of two stopped copies of a shard, or the voters confirm the one in place."""
+        record = self._held.records[shard]
+        heirs = self._heirs(record.shard)
+        return record.why == _RECOVERED or (bool(heirs) and all(map(self._second_copies.is_confirmed, heirs)))
 
     def _all_in(self, start: int, end: int, holds: Callable[[Shard], bool]) -> bool:
         """Return whether the map has the shards of a split-off range, and a condition holds for all of them."""
@@ -240,15 +175,18 @@ class Reserves:
         return self._is_local(shard) or self._has_second_copy(reserve, shard)
 
     def _has_second_copy(self, reserve: Held, shard: Shard) -> bool:
-        is_enough = self._has_second_voter(shard) or (reserve.why in (_REPLACED, _NARROWED) and _is_alone_by_design(shard))
+        is_enough = self._has_second_voter(shard) or (reserve.why in (_REPLACED, NARROWED) and _is_alone_by_design(shard))
         return is_enough and self._second_copies.is_confirmed(shard)
 
     def _is_local(self, shard: Shard) -> bool:
+        """Whether this node serves a shard's whole range. The map may be missing a split, whose child may be elsewhere."""
         replica = self._replicas.get(shard.shard)
-        return replica is not None and replica.serves and not (is_unsettled(replica) or replica.stored.expects_history)
+        if replica is None or replica.cache.interval[1] < shard.end:
+            return False
+        return replica.serves and not (is_unsettled(replica) or replica.stored.expects_history)
 
     def release(self) -> None:
-        """Erase unneeded reserves, and make those that snapshots need. Called in each housekeeping round."""
+        """Erase unneeded reserves. Called in each housekeeping round."""
         for shard, record in list(self._held.reserves.items()):
             if self._is_replicated(record):
                 self._held.erase_reserve(shard)
@@ -257,13 +195,24 @@ class Reserves:
             if successor is not None and successor.stored.expects_history:
                 continue  # it may be the second voter
             if shard in self._held.lost and each.reserve.lost == self._held.lost[shard].lost:
+                if self._aside.lacks_room and self._has_two_copies(each.reserve):
+                    self._free_disk(shard)
                 continue  # its replacement is not a voter yet, so the shard is one copy short
             if each.phase is Phase.ASIDE and (self._is_rebuilt(each.reserve) or self._is_replicated(each.reserve)):
                 self._aside.erase(shard)
-        for shard, waiting in list(self._narrowing.items()):
-            self._prepare_narrowing(shard, waiting)
-        split_off = [each for shard, waiting in self._narrowing.items() for each in self._split_off(shard, waiting.end)]
-        self._second_copies.ask([*split_off, *[each for was in self._held.reserved for each in self._heirs(was)]])
+        crowded = [record.shard for shard, record in self._held.lost.items() if shard in self._held.aside]
+        self._second_copies.ask([each for was in (*self._held.reserved, *crowded) for each in self._heirs(was)])
+
+    def _has_two_copies(self, lost: Held) -> bool:
+        """Whether two voters confirm all documents of a lost replica. A full disk may keep it in the local map."""
+        heirs = self._heirs(lost.shard)
+        return bool(heirs) and all(self._has_second_copy(lost, each) for each in heirs)
+
+    def _free_disk(self, shard: ShardId) -> None:
+        """Erase a lost replica's data and its copy, so that a full disk does not block the replacement."""
+        self._aside.erase(shard)
+        if not self._held.records[shard].replica:
+            self._held.erase(shard)
 
     def _is_rebuilt(self, reserve: Held) -> bool:
         """Whether the new local replica has the reserve's whole range with its history, and has applied the recovery."""
@@ -272,8 +221,8 @@ class Reserves:
             return False
         if replica.replica not in members_of(replica.raft.configuration):
             return False  # it was revived or split off again, so it may be older than the reserve
-        if reserve.why == _NARROWED and replica.replica == reserve.lost:
-            return False  # it is the original, which a snapshot is about to narrow
+        if reserve.why == NARROWED and replica.replica == reserve.lost:
+            return False  # it is the original, which is about to be narrowed
         if not self._is_mapped(replica):
             return False  # later metadata may reveal that the recovery has missed this node
         is_recovered = not skips_terms(replica.raft.term_of(replica.raft.last_index), reserve.term)
@@ -288,7 +237,7 @@ class Reserves:
     def _is_replicated(self, reserve: Held) -> bool:
         """Whether the shard, and every shard split off it since, has a second voter with a complete copy."""
         own, original = self._router.map.get(reserve.shard.shard), self._held.records[reserve.shard.shard]
-        if reserve.why == _NARROWED:  # it may go before the snapshot is installed, which may need its disk space
+        if reserve.why == NARROWED:  # it may go before the replica is narrowed, because a snapshot may need its disk space
             if own is not None and own.end >= reserve.shard.end and original.replica == reserve.lost:
                 return False  # the map predates the split
         elif original.replica == reserve.lost:
@@ -315,23 +264,19 @@ class Reserves:
         return len(shard.replicas) > 1 and self._barred.isdisjoint(place.node for place in shard.replicas)
 
 
-def _reserve_of(record: Held, replica: ShardReplica | None, term: Term, why: str) -> Held:
+def reserve_of(record: Held, replica: ShardReplica | None, term: Term, why: str) -> Held:
     """Return the record of a running or lost replica as a reserve."""
     lost, halted = record.replica or record.lost, LogIndex(0) if replica is None else halted_at(replica)
     return replace(record, replica=NO_REPLICA, term=max(record.term, term), lost=lost, why=why, reserve=True, halted_at=halted)
 
 
-def _awaits_snapshot(replica: ShardReplica, end: int) -> bool:
-    """Whether a replica has begun to receive a snapshot, and still has hashes from `end` onward."""
-    may_install = not (replica.leads or replica.health.failed)
-    return may_install and replica.stored.partial is not None and end < replica.cache.interval[1]
-
-
-def _log_end(replica: ShardReplica) -> tuple[Term, LogIndex]:
+def log_end(replica: ShardReplica) -> tuple[Term, LogIndex]:
+    """Return the term and index of a replica's last entry."""
     return replica.raft.term_of(replica.raft.last_index), replica.raft.last_index
 
 
-def _is_faulty(replica: ShardReplica) -> bool:
+def is_faulty(replica: ShardReplica) -> bool:
+    """Whether a replica has a corrupt or diverged document."""
     return bool(replica.health.damaged or replica.health.diverged)
 
 
@@ -340,6 +285,6 @@ def _is_alone_by_design(shard: Shard) -> bool:
     return len(shard.replicas) == 1 and shard.replicas[0].replica != recovered_replica(shard.replicas[0].replica)
 
 
-def _is_empty(replica: ShardReplica) -> bool:
+def is_empty(replica: ShardReplica) -> bool:
     """Whether a replica has received nothing. A learner can have entries before its first configuration."""
     return not (replica.raft.configuration.voters or replica.raft.last_index)

@@ -51,10 +51,14 @@ class SecondCopies:
         """
         voters = len(shard.replicas)
         if not self._may_ask:
-            return 2 * sum(self._is_reachable(place.node) for place in shard.replicas) > voters
+            return self.has_majority(shard)
         replies = [reply for each in _queries(shard) if (reply := self._replies.get(each)) is not None]
         complete = sum(each.has_history for each in replies)
         return 2 * len(replies) > voters and (complete >= min(2, voters) or (not complete and len(replies) == voters))
+
+    def has_majority(self, shard: Shard) -> bool:
+        """Whether a majority of the voters that the map lists is reachable."""
+        return 2 * sum(self._is_reachable(place.node) for place in shard.replicas) > len(shard.replicas)
 
     def has_quorum(self, leader: ShardReplica) -> bool:
         """Whether a majority of a local leader's voters is reachable. A quiescent leader does not step down without one."""

@@ -23,12 +23,13 @@ from cluster.core.context import CoreContext
 from cluster.core.divergence.detector import DivergenceDetector
 from cluster.core.replicas.held import HeldReplicas
 from cluster.core.replicas.lifecycle import Vacancy
+from cluster.core.replicas.narrowing import Narrowing
 from cluster.core.replicas.reserves import Reserves
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, NodeId, ShardId
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild, SplitLeftovers, SplitStaging
 from cluster.shard.replica import ShardReplica
-from cluster.shard.split import obstacle, prepare, propose
+from cluster.shard.split import awaits_release, obstacle, prepare, propose
 from cluster.shardmap.map import ShardMap, Split
 
 PAUSE_MS = 10.0
@@ -56,6 +57,7 @@ class SplitExecutor:
         context: CoreContext,
         held: HeldReplicas,
         reserves: Reserves,
+        narrowing: Narrowing,
         locate: Callable[[ShardId], NodeId | None],
         report: Callable[[Split, ShardReplica, float], None],
         divergences: DivergenceDetector,
@@ -71,6 +73,7 @@ class SplitExecutor:
         self._contain = context.contain
         self._held = held
         self._reserves = reserves
+        self._narrowing = narrowing
         self._locate = locate
         self._report = report
         self._vacate = vacate
@@ -212,6 +215,8 @@ class SplitExecutor:
         with self._work_for(replica):
             if record is not None and record.replica:
                 self._yield_to_loaded(replica, staging, now_ms)
+            elif awaits_release(replica):
+                self._release(replica, staging, staging.split.at, now_ms)
             elif self._reserves.delays_split(replica, staging):
                 return
             elif (vacancy := self._vacate(staging.split.child)) is Vacancy.TAKEN:
@@ -238,10 +243,19 @@ class SplitExecutor:
             return  # it is being reopened
         if child.raft.configuration.voters:
             self._supersede(replica, staging, now_ms)
+        elif awaits_release(replica):
+            self._release(replica, staging, staging.split.at, now_ms)
         elif staging.awaited:
             self._held.remove(child.id, child.raft.term)
 
     def _supersede(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
+        """Let a split proceed without creating its child, because this node has a copy of that shard already."""
+        self._release(replica, staging, self._held.records[staging.split.child].shard.end, now_ms)
+
+    def _release(self, replica: ShardReplica, staging: SplitStaging, end: int, now_ms: float) -> None:
+        """Let a split delete the child's range, once the hashes from `end` onward have another copy."""
+        if end < replica.cache.interval[1] and not (staging.awaited and self._narrowing.may_narrow(replica, end)):
+            return
         staging.superseded = True
         if replica.retry_apply():
             self._replica_changed(replica, now_ms)

@@ -7,7 +7,7 @@ and replay skips the entries that a checkpoint already includes. The sender's lo
 Invariant: each chunk is stored once, in name order. The next one is requested only after the previous one is durable.
 
 A snapshot from after a split deletes the replica's copy of the split-off range, which may be the last one. It is installed only
-once the node's reserves allow that (`cluster.core.replicas.reserves`).
+once that range has another copy (`cluster.core.replicas.narrowing`).
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class SnapshotReceiver:
     """Receives and installs snapshots for all replicas of one node.
 
     installed: the number of snapshots installed.
-    may_narrow: set by the node's reserves.
+    may_narrow: set by the node's `Narrowing`.
     patience_ms: the initial timeout after which a chunk is requested again, about one election timeout.
     """
 

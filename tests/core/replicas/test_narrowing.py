@@ -1,14 +1,20 @@
-"""Tests for a snapshot that skips a split, and so deletes the receiver's copy of the child's documents."""
+"""Tests for replicas that delete a split-off range without creating the child."""
 
 from __future__ import annotations
+
+from unittest.mock import patch
 
 import pytest
 
 from cluster.core.node_metadata import Phase
+from cluster.core.replicas.reserves import Reserves
+from cluster.ids import NodeId
 from cluster.session.operations import Kind
-from cluster.shard.messages.ready import CopyReply
-from tests.core.replicas.test_splits import AT, CHILD, PARENT, STAYS, ignore, split, started
-from tests.core.world import SHORT_LOGS, SimulatedNode, World
+from cluster.shard.health import HealthEvent
+from cluster.shard.messages.ready import CopyReply, InviteItem
+from tests.core.moving import step_of
+from tests.core.replicas.test_splits import AT, CHILD, KEYS, PARENT, STAYS, ignore, split, started
+from tests.core.world import SHORT_LOGS, SimulatedNode, World, tallies
 
 pytestmark = pytest.mark.slow
 
@@ -63,9 +69,92 @@ def test_a_copy_that_fills_the_disk_makes_way_for_the_snapshot(full_at: Phase) -
     late.core.set_room("the disk is full", world.now_ms)
     is_deaf = full_at is Phase.LEAVING
     world.run_until(lambda: phase(late) is None and PARENT in late.core.replicas, 4_000)
+    assert not late.core._lifecycle._aside._faults
     late.core.set_room("", world.now_ms)
     world.run(5_000)
     assert phase(late) is None
     assert is_narrowed(late) != is_deaf
     is_deaf = False
     world.run_until(lambda: is_narrowed(late), 4_000)
+
+
+def with_learner() -> tuple[World, SimulatedNode]:
+    world, client = tallies(*KEYS, nodes=4, shards=1)
+    client.decide("require", protocol=4)
+    learner = world.nodes[NodeId("n4")]
+    step_of(world, None, "n4")
+    world.run_until(lambda: PARENT in learner.core.replicas and learner.core.replicas[PARENT].applied > 0)
+    return world, learner
+
+
+def test_a_learner_soon_applies_an_ordinary_split_without_a_copy() -> None:
+    world, learner = with_learner()
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: is_narrowed(learner) or phase(learner) is not None, 2_000)
+    assert phase(learner) is None
+    assert CHILD not in learner.core.replicas
+
+
+def test_a_halted_replica_needs_no_new_copy_for_the_entries_after_the_split() -> None:
+    world, learner = with_learner()
+    ignore(learner, CopyReply, lambda _: True)
+    narrowing = learner.core._splits._narrowing
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: PARENT in narrowing._waiting)
+    narrowing._waiting[PARENT].starting_rounds = 0
+    world.run_until(lambda: phase(learner) is Phase.ASIDE and PARENT in learner.core.replicas)
+    replica = learner.core.replicas[PARENT]
+    replica.health = replica.health.after(HealthEvent.APPLY_FAILED, "halted by the test")
+    copied = replica.raft.last_index
+    assert world.client("n1").insist(Kind.SEND, STAYS, "add", {"amount": 1}).failure is None
+    world.run_until(lambda: replica.raft.last_index > copied)
+    assert not is_narrowed(learner)
+    assert narrowing.may_narrow(replica, AT)
+
+
+def lose_log(world: World, node: SimulatedNode) -> None:
+    replica = node.core.replicas[PARENT]
+    replica.health = replica.health.after(HealthEvent.LOG_LOST, "lost by the test")
+    node.core.replica_changed(replica, world.now_ms)
+
+
+@pytest.mark.parametrize("full_at", [Phase.LEAVING, Phase.ASIDE])
+def test_a_lost_replica_on_a_full_disk_is_erased_once_the_voters_confirm_their_copies(full_at: Phase) -> None:
+    world, client = started()
+    client.decide("require", protocol=4)
+    node = world.others(world.leader_of(PARENT))[0]
+    is_deaf = True
+    ignore(node, CopyReply, lambda _: is_deaf)
+    lose_log(world, node)
+    world.run_until(lambda: phase(node) is full_at)
+    node.core.set_room("the disk is full", world.now_ms)
+    world.run(3_000)
+    assert phase(node) is full_at
+    is_deaf = False
+    world.run_until(lambda: phase(node) is None, 4_000)
+    node.core.set_room("", world.now_ms)
+    world.run_until(lambda: PARENT not in node.core._held.lost or phase(node) is not None)
+    assert phase(node) is None
+
+
+def test_a_corrupt_lost_replica_stays_beside_a_reserve_until_the_voters_confirm_their_copies() -> None:
+    world, client = started()
+    client.decide("require", protocol=4)
+    node = world.others(world.leader_of(PARENT))[0]
+    is_deaf = True
+    ignore(node, CopyReply, lambda _: is_deaf)
+    ignore(node, InviteItem, lambda _: PARENT in node.core._held.lost and node.core._held.lost[PARENT].lost > 3 and is_paused)
+    is_paused = True
+    lose_log(world, node)
+    with patch.object(Reserves, "_is_rebuilt", return_value=False):
+        world.run_until(lambda: PARENT not in node.core._held.lost and phase(node) is Phase.ASIDE)
+    lose_log(world, node)
+    world.run_until(lambda: PARENT in node.core._held.lost)
+    lost_logs = node.core._lost_logs
+    lost_logs.found_unreadable(PARENT, lost_logs.salvage(PARENT), "corrupted by the test")
+    is_paused = False
+    world.run(4_000)
+    assert len(node.core._lifecycle._survivors.copies(PARENT)) == 2
+    assert PARENT not in node.core.replicas
+    is_deaf = False
+    world.run_until(lambda: PARENT not in node.core._held.lost)

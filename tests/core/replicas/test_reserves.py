@@ -97,7 +97,7 @@ def test_a_reserve_of_a_shard_that_the_map_has_lost_waits_for_the_owner_of_its_f
     shards = Shard(0, 0, 0, 1, voters), Shard(1, 0, 200, 1, voters), Shard(3, 200, HASH_SPACE, 1, voters)
     context = Mock(barred=set(), router=Mock(map=ShardMap(MapState(1, 9, shards))))
     reserve = Held(Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 1, lost=5, reserve=True)
-    held = Mock(records={2: reserve}, reserves={2: reserve}, aside={}, reserved=[reserve.shard])
+    held = Mock(records={2: reserve}, reserves={2: reserve}, lost={}, aside={}, reserved=[reserve.shard])
     Reserves(context, held, Mock(), Mock(is_confirmed=lambda shard: shard.shard in confirmed)).release()
     assert held.erase_reserve.called == is_erased
 
@@ -274,6 +274,6 @@ def test_a_handover_is_found_without_scanning_the_replicas(restarts: bool, monke
     lookups = Mock(spec=["get", "__getitem__"], get=replicas.get, __getitem__=Mock(side_effect=replicas.get))
     for owner in (reserves, node.core._held):
         monkeypatch.setattr(owner, "_replicas", lookups)
-    assert set(filter(reserves._is_in_handover, replicas)) == {SHARD, child}
+    assert set(filter(reserves.is_in_handover, replicas)) == {SHARD, child}
     monkeypatch.undo()
-    world.run_until(lambda: not any(map(reserves._is_in_handover, replicas)))
+    world.run_until(lambda: not any(map(reserves.is_in_handover, replicas)))
