@@ -23,6 +23,7 @@ from cluster.core.replicas.aside import ReservesAside
 from cluster.core.replicas.failures import ReplicaFailures
 from cluster.core.replicas.lifecycle import ReplicaLifecycle, Vacancy
 from cluster.core.replicas.lost_logs import LostLogs
+from cluster.core.replicas.narrowing import Narrowing
 from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.survivors import Survivors
@@ -264,7 +265,12 @@ def lost_child_overlooked(patch: Patch) -> None:
 
 @mutant("a snapshot deletes a split-off range without a reserve", _in("snapshot-over-lost-child"), checker="losses")
 def snapshot_narrows_freely(patch: Patch) -> None:
-    patch.set(Reserves, "may_narrow", lambda *_: True)
+    patch.set(Narrowing, "may_narrow", lambda *_: True)
+
+
+@mutant("a learner deletes a split-off range without a reserve", _in("learner-splits-off-lost-child"), checker="losses")
+def learner_narrows_freely(patch: Patch) -> None:
+    snapshot_narrows_freely(patch)
 
 
 @mutant("a reserve is released before the recovery is known", _in("unknown-node-without-metadata"), checker="losses")
@@ -546,7 +552,7 @@ def partial_history_refused(patch: Patch) -> None:
 
 @mutant("a recovery interrupts a history handover", _in("recovery-during-handover"), checker="losses")
 def handover_interrupted(patch: Patch) -> None:
-    patch.set(Reserves, "_is_in_handover", lambda reserves, shard: False)
+    patch.set(Reserves, "is_in_handover", lambda reserves, shard: False)
 
 
 @mutant("a base deletes history that a child has yet to inherit", _in("base-during-handover"), checker="losses")
@@ -652,6 +658,7 @@ def corrupt_reserve_displaced(patch: Patch) -> None:
 
 @mutant("a split erases a corrupt child in favor of its older reserve", _in("split-over-two-copies"), checker="losses")
 def newer_child_erased(patch: Patch) -> None:
+    patch.set(ReplicaLifecycle, "_needs_both", lambda lifecycle, shard: False)
     def vacate(lifecycle: ReplicaLifecycle, shard: ShardId) -> Vacancy:
         if shard not in lifecycle._held.lost:
             return Vacancy.FREE
