@@ -914,3 +914,5 @@ _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_00
     ancestor_episodes.baseless_log_ahead_of_unapplied_cession
 )
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.learner_splits_off_lost_child)
+_episode(quiet=True, extra_ms=40_000.0)(removal_episodes.unreadable_log_awaits_snapshot)
+_episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.unreadable_log_of_lost_child)

@@ -12,7 +12,7 @@ from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.survivor_episodes import damage_entry, damage_value, restart_after, save_one_record_ahead
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.core.node_core import NodeCore
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
 from cluster.shard.messages.ready import InviteItem
 from cluster.shardmap.hashing import HASH_SPACE
@@ -332,3 +332,59 @@ async def learner_splits_off_lost_child(stage: Stage) -> None:
         await stage.housekeep()
     if dead := (await stage.dry_run(N5, only=frozenset())).dead:
         raise Violation("losses", f"{N4} has deleted the last copy of shard {dead[0]} by applying its split")
+
+
+async def unreadable_log_awaits_snapshot(stage: Stage) -> None:
+    """Like `lost_log_awaits_snapshot`, but a block of N1's log is unreadable. Its checkpoints include that entry."""
+    node = stage.world.nodes[N1]
+    child = await _idle_child(stage)
+    lost, replicas = node.core.replicas[child].replica, node.core.replicas
+    stage.partition(N1)
+    await _make_applied_entry_unreadable(stage, N1, child)
+    stage.lose_log(child, N1)
+    await stage.housekeep()
+    _check_has_copy(stage, N1, child)
+    stage.ignore_snapshots(N1)
+    stage.end_partitions()
+    await until(lambda: child in replicas and replicas[child].replica != lost, 0.0001)
+    node.disk.unreadable = None  # the block was erased with the original
+    stage.destroy(N2, N3)
+    await _check_recoverable(stage, N1, child, N2, N3)
+    stage.restart(N1)
+
+
+async def unreadable_log_of_lost_child(stage: Stage) -> None:
+    """Like `lost_log_of_lost_child`, but a block of N1's log is unreadable. Its checkpoints include that entry."""
+    node = stage.world.nodes[N1]
+    await _fill_first(stage, N2)
+    await stage.housekeep()  # N1 has synced all commands
+    stage.partition(N1)
+    await _make_applied_entry_unreadable(stage, N1, FIRST)
+    stage.lose_log(FIRST, N1)
+    await stage.housekeep()
+    _check_has_copy(stage, N1, FIRST)
+    await _lose_child(stage)
+    await until(lambda: FIRST in node.core.replicas)
+    node.disk.unreadable = None  # the block was erased with the original
+    await check_outlasts_notice(stage, N1, as_reserve=True)
+    (child,) = (await stage.leader(FIRST)).core.router.map.starting_in(MIDDLE, HASH_SPACE)
+    await _check_recoverable(stage, N1, child.shard, N5)
+
+
+async def _make_applied_entry_unreadable(stage: Stage, name: NodeId, shard: ShardId) -> None:
+    """Corrupt the block with the oldest entry of a replica's log, once its checkpoints include that entry."""
+    node = stage.world.nodes[name]
+    replica = node.core.replicas[shard]
+    oldest = LogIndex(replica.raft.snapshot.index + 1)
+    node.ask(lambda core, _: replica.checkpoint(core._turn))
+    await until(lambda: replica.cache.written_through >= oldest, 0.0001)
+    node.disk.unreadable = Family.LOG, keys.log_entry(shard, oldest)
+
+
+async def _check_recoverable(stage: Stage, name: NodeId, shard: ShardId, *lost: NodeId) -> None:
+    try:
+        why = "the plan starts it empty" if shard in (await stage.dry_run(*lost, only=frozenset())).dead else ""
+    except NothingSurvives as error:
+        why = error.message
+    if why:
+        raise Violation("losses", f"{name} has replaced the last usable copy of shard {shard} with an unusable one: {why}")
