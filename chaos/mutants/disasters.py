@@ -51,6 +51,7 @@ from cluster.shard.persistence.snapshot import StoredShard
 from cluster.shard.proposals import expiry
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system import recoveries
+from cluster.storage import shard_copy
 from cluster.storage.history import erase_history
 from cluster.storage.records import RecordStore
 
@@ -868,3 +869,8 @@ def lost_copy_erased_for_replacement(patch: Patch) -> None:
 @mutant("a recovered shard's child needs no second copy", _in("replaced-parent-of-recovered-child"), checker="losses")
 def reserve_released_for_only_voter(patch: Patch) -> None:
     patch.set(reserves, "_is_alone_by_design", lambda shard: len(shard.replicas) == 1 and shard.start > 0)
+
+
+@mutant("an unreadable log block makes a reserve unusable", _in("unreadable-log-awaits-snapshot"), checker="losses")
+def hole_in_log_condemns_reserve(patch: Patch) -> None:
+    patch.set(shard_copy, "_ends_intact", lambda engine, prefix: False)

@@ -19,8 +19,9 @@ SLICE_BYTES = 512 * 1024
 def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Batch]:
     """Lazily yield the copy in batches. The source must not change meanwhile.
 
-    If a block is unreadable, the rest is copied from both ends toward it. Unless the block held only history, the copy is
-    then marked as damaged, and StorageDamaged is raised after the last batch.
+    If a block is unreadable, the rest is copied from both ends toward it. Missing history is noted, and a hole in the log
+    counts as corrupt entries. In any other case the copy is marked as damaged, and StorageDamaged is raised after the last
+    batch.
     """
     lacks_history, damage = False, None
     for (family, old), (_, new) in zip(keys.shard_prefixes(source), keys.shard_prefixes(target), strict=True):
@@ -34,7 +35,7 @@ def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Bat
         except StorageDamaged as error:
             if family is Family.HISTORY:
                 lacks_history = True
-            else:
+            elif family is not Family.LOG or not _ends_intact(engine, old):
                 damage = error
     if lacks_history:
         yield _mark_history_missing(target)
@@ -58,6 +59,13 @@ def _slices(engine: Engine, family: Family, start: bytes, end: bytes) -> Iterato
             yield pairs
             end = pairs[-1][0]
         raise
+
+
+def _ends_intact(engine: Engine, prefix: bytes) -> bool:
+    """Whether a log's last entry is readable. Otherwise its copy would pass for an intact, shorter log."""
+    with suppress(StorageDamaged):
+        return bool(list(engine.scan(Family.LOG, prefix, keys.after_prefix(prefix), limit=1, reverse=True)))
+    return False
 
 
 def mark_damaged(shard: ShardId, why: str) -> Batch:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 import pytest
 
 from chaos.sim.disk import Disk
@@ -44,3 +46,16 @@ def test_a_copy_has_the_values_around_an_unreadable_block_and_is_marked_as_damag
     copied = [key[-1] for key, _ in disk.scan(Family.RECORDS, new, keys.after_prefix(new))]
     assert copied == [number for number in range(200) if number != 100]
     assert disk.get(Family.META, keys.shard_meta(target, keys.SHARD_DAMAGED)) is not None
+
+
+@pytest.mark.parametrize(("unreadable", "is_marked"), [(100, False), (200, True)])
+def test_an_unreadable_log_block_marks_a_copy_only_if_it_hides_the_end(unreadable: int, is_marked: bool) -> None:
+    disk, batch, target = Disk(lambda *_: None), Batch(), keys.aside(SHARD)
+    for index in range(1, 201):
+        batch.put(Family.LOG, keys.log_entry(SHARD, index), b"")
+    disk.write(batch)
+    disk.unreadable = Family.LOG, keys.log_entry(SHARD, unreadable)
+    with pytest.raises(StorageDamaged) if is_marked else nullcontext():
+        list(map(disk.write, copy_shard(disk, SHARD, target)))
+    assert disk.get(Family.LOG, keys.log_entry(target, unreadable)) is None
+    assert (disk.get(Family.META, keys.shard_meta(target, keys.SHARD_DAMAGED)) is not None) == is_marked
