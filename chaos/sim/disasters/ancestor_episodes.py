@@ -11,10 +11,11 @@ from chaos.sim.disasters.operator import Interrupted
 from chaos.sim.disasters.overlap_episodes import LAST_KEY
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, delete_bases, elect_and_archive
 from chaos.sim.disasters.strikes import until
+from chaos.sim.disasters.survivor_episodes import damage_entry, restart_after
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.errors import ArchiveDamaged, NothingSurvives
-from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
+from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.overview import recovery
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
@@ -468,3 +469,36 @@ async def _lose_later_timeline(stage: Stage, *, splits: bool) -> LogPlace:
     await stage.housekeep()
     stage.destroy(N1)
     return written
+
+
+async def corrupt_cession_hides_archived_child(stage: Stage) -> None:
+    """A recovered parent halts before it cedes a child's range, and that entry is corrupted. The child is lost, but archived."""
+    world, node = stage.world, stage.world.nodes[N1]
+    await elect_and_archive(stage, system=N4)
+    await stage.demote_followers(SYSTEM_SHARD)
+    stage.postpone_rebuilds(N1)
+    number = await stage.halt(PARENT, [N1])
+    stage.partition(N1)
+    child = await stage.split(PARENT, MIDDLE)
+    await stage.move(child, N1, N5)
+    await stage.elect(child, N5)
+    await stage.demote_followers(child)
+    stage.destroy(N2, N3)
+    await stage.interrupt_recovery(PARENT, N2, N3)  # without --archive, and the child has its quorum
+    await stage.write([LAST_KEY], times=10)
+    written = world.journals.commands[LAST_KEY][-1].logged
+    stage.expect_no_loss([LAST_KEY])
+    await stage.ship()
+    await until(lambda: PARENT in node.core.replicas and bool(node.core.replicas[PARENT].health.halted))
+    await stage.housekeep()  # N1 has synced the cession
+    cession = LogIndex(node.core.replicas[PARENT].raft.configuration.lineage.fork + 1)
+    stage.destroy(N5)
+    await restart_after(stage, lambda: damage_entry(stage, cession))
+    stage.remove_cause(number)
+    await stage.housekeep()
+    plan = await stage.dry_run(N2, N3, N5, only=ALL, archive=True)
+    order = next(each for each in plan.shards if each.start <= key_hash(SPACE, LAST_KEY) < each.end)
+    if order.archived is None and "archive has" not in order.caution:
+        keeps = f"keeps {order.kept} from the {order.origin}: {order.caution!r}"
+        raise Violation("losses", f"the archive has shard {child} up to {written}, but the plan {keeps}")
+    stage.use_archive()
