@@ -217,7 +217,7 @@ def _superseded(
         if any(replica.line > each.extent.line for replica in sources.replicas(each.shard).values())
     )
     found = set()
-    for copy in [each for each in sources.copies if each.node in late]:
+    for copy in [each for each in (*sources.copies, *sources.doubted) if each.node in late]:
         replica, survey, plans = copy.replica, late[copy.node], recovered.replacing(copy)
         cut = [each for each in plans if each.extent.line == replica.line and each.extent.index < replica.damaged_through]
         for each in (*recovered.losing(copy), *cut):

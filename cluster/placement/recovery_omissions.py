@@ -55,6 +55,9 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
         for each in continuations.replacing(stored):
             by_id[each.shard] = _naming_later_entries(by_id[each.shard], stored)
             by_id[each.shard] = _naming_replaced_entries(by_id[each.shard], stored)
+    for stored in sources.doubted:
+        for each in continuations.replacing(stored):
+            by_id[each.shard] = _naming_unceded_entries(by_id[each.shard], stored)
     for node, worse in sources.doubled:  # even if both seem intact, because corruption may be found after the plan
         order = by_id.get(worse.shard)
         if order is not None and node not in (order.source, *order.forfeited):
@@ -125,6 +128,15 @@ def _naming_later_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRecove
     is_source = copy.node == order.source and replica.newness == (order.from_line, order.last_term, order.last_index)
     if log != order.extent and not is_source and copy.exceeds(replace(order.continuation, extent=log)):
         order = forfeiting(order, copy.node, replica)
+    return order
+
+
+def _naming_unceded_entries(order: ShardRecovery, copy: StoredCopy) -> ShardRecovery:
+    """Return `order` with warnings for what a copy has of its range if the cession that the planner presumes does not exist."""
+    if copy.replica.damaged_through and copy.start < order.start:
+        order = warned_of_corrupt_log(order, copy.node, copy.replica)
+    if copy.exceeds(replace(order.continuation, splits=())):  # as in the node's own check
+        order = forfeiting(order, copy.node, copy.replica)
     return order
 
 

@@ -88,6 +88,7 @@ class Sources:
     archived_at: for each hash, the archived histories that cover it and that suffice to rebuild a shard without a survivor.
     line: the timeline that recovered shards start, or 0 to derive it from `wall_ms`.
     copies: every replica on the survivors' disks, whether or not its shard has a quorum.
+    doubted: the copies that may hide a cession, as their nodes report them. All other attributes presume that cession.
     doubled: each node with two copies of one shard, and the worse of them.
     copies_at: for each hash, the elements of `copies` that cover it.
     """
@@ -101,14 +102,17 @@ class Sources:
         line: int = 0,
     ) -> None:
         self.lost = lost
-        self.surveys = {survey.node: survey for survey in survivors}
-        self._there = frozenset(self.surveys)
+        self._there = frozenset(survey.node for survey in survivors)
         self._replicas: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}
         self._loaded = Counter(dict.fromkeys(sorted(self._there), 0))
         by_age = sorted(survivors, key=lambda survey: survey.map_version)
         self.holders = by_age[-1].holders
         self.starts = {each.shard: each.start for survey in by_age for each in survey.starts}
         self.reported = {each.shard for each in by_age[-1].starts if each.reported}
+        self.doubted: list[StoredCopy] = []
+        bounds = sorted({*self.starts.values(), *[each.start for each in archived]})
+        survivors = [self._with_hidden_cessions(survey, bounds) for survey in survivors]
+        self.surveys = {survey.node: survey for survey in survivors}
         for survey in sorted(survivors, key=lambda survey: survey.node):
             doubled = {each.shard for each in survey.other_copies}
             for replica in survey.replicas:
@@ -145,6 +149,21 @@ class Sources:
         self._isolations = {(each.shard, each.line, isolation) for each in archived for isolation in each.isolations}
         lines = [each.line for each in archived] + [each.replica.line for each in self.copies]
         self._line = 0 if self.ceilings is None else line or next_line(max([self.ceilings.line, *lines]), wall_ms)
+
+    def _with_hidden_cessions(self, survey: Survey, bounds: Sequence[int]) -> Survey:
+        """Return a survey with the cessions that its copies may hide, and add those copies to `doubted`."""
+
+        def ranked(replica: SurvivingReplica) -> SurvivingReplica:
+            if replica.shard == SYSTEM_SHARD or not replica.detached:
+                return replica
+            start = self.starts.get(replica.shard, 0)
+            found = replica.with_hidden_cessions(bounds[bisect_right(bounds, start) :])
+            if found is not replica:
+                self.doubted.append(StoredCopy(survey.node, start, replica))
+            return found
+
+        replicas, others = tuple(map(ranked, survey.replicas)), tuple(map(ranked, survey.other_copies))
+        return replace(survey, replicas=replicas, other_copies=others)
 
     @property
     def held(self) -> Iterable[ShardId]:
@@ -240,14 +259,15 @@ class Sources:
 
     def _unserved(self, copy: SurvivingReplica, nodes: Collection[NodeId]) -> set[ShardId]:
         """Return the shards that may need a copy because they do not serve their part of its range without these nodes."""
-        if copy.stopped or not self._serves_without(copy.shard, nodes):
-            return {copy.shard}
+        is_needed = copy.stopped or not self._serves_without(copy.shard, nodes)
+        if copy.shard == SYSTEM_SHARD:
+            return {copy.shard} if is_needed else set()
         start = self.starts.get(copy.shard, 0)
         parts = {copy.shard, *[shard for shard, at in self.starts.items() if start < at < copy.end]}
         serving = {shard for shard in parts if self._serves_without(shard, nodes)}
         ends = {min([each.end for each in self.replicas(shard).values()], default=copy.end) for shard in serving}
         has_unknown_part = any(end < copy.end for end in ends.difference(map(self.starts.get, parts)))
-        return parts - serving | ({copy.shard} if has_unknown_part else set())
+        return parts - serving | ({copy.shard} if is_needed or has_unknown_part else set())
 
     def _serves_without(self, shard: ShardId, nodes: Collection[NodeId]) -> bool:
         replicas = self.replicas(shard)

@@ -342,7 +342,7 @@ def test_the_best_copies_on_a_running_node_are_named(last_index: int, fields: di
     running = replace(unsplit("a", 5), known=frozenset({"a"}))
     with pytest.raises(NodeAlive, match="keep its data directory") as raised:
         plan_recovery([running, unsplit("b", last_index, **fields)], frozenset({"a", *LOST}))
-    assert ("best copy of shard 1;" in raised.value.message) == is_named
+    assert ("best copy of shards 1, 2;" in raised.value.message) == is_named
 
 
 OUTVOTED = {"outvoted": (DocumentEntry("board/a", LogIndex(2)),)}

@@ -472,7 +472,7 @@ async def _lose_later_timeline(stage: Stage, *, splits: bool) -> LogPlace:
 
 
 async def corrupt_cession_hides_archived_child(stage: Stage) -> None:
-    """A recovered parent halts before it cedes a child's range, and that entry is corrupted. The child is lost, but archived."""
+    """A recovered parent halts before it cedes a range, and that entry is corrupted. The child is lost, but archived."""
     world, node = stage.world, stage.world.nodes[N1]
     await elect_and_archive(stage, system=N4)
     await stage.demote_followers(SYSTEM_SHARD)
