@@ -235,6 +235,11 @@ def late_survivor_not_compared(patch: Patch) -> None:
     patch.set(recovery.Recovery, "_check_compared", lambda _: None)
 
 
+@mutant("a log cut off at its fork outranks a child", _in("corrupt-cession-hides-archived-child"), checker="losses")
+def hidden_cession_overlooked(patch: Patch) -> None:
+    patch.set(surveys.SurvivingReplica, "with_hidden_cessions", lambda replica, later_starts: replica)
+
+
 @mutant("a plan omits an ancestor's archived log", _in("baseless-log-ahead-of-unapplied-cession"), checker="losses")
 def archived_ancestor_unnamed(patch: Patch) -> None:
     patch.set(recovery_omissions, "_warned_of_ancestors", lambda sources, order: order)
@@ -678,6 +683,7 @@ def corrupt_reserve_displaced(patch: Patch) -> None:
 @mutant("a split erases a corrupt child in favor of its older reserve", _in("split-over-two-copies"), checker="losses")
 def newer_child_erased(patch: Patch) -> None:
     patch.set(ReplicaLifecycle, "_needs_both", lambda lifecycle, shard: False)
+
     def vacate(lifecycle: ReplicaLifecycle, shard: ShardId) -> Vacancy:
         if shard not in lifecycle._held.lost:
             return Vacancy.FREE

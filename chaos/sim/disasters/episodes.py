@@ -914,3 +914,6 @@ _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_00
     ancestor_episodes.baseless_log_ahead_of_unapplied_cession
 )
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.learner_splits_off_lost_child)
+_episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
+    ancestor_episodes.corrupt_cession_hides_archived_child
+)
