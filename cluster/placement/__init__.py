@@ -30,5 +30,6 @@ Operator-initiated recovery from quorum loss:
     recovery_sources   chooses the best source for one shard
     recovery_omissions warns about copies that have more than the plan keeps
     recovery_copies    finds the sources that displace another copy
+    recovery_timelines rejects a shard whose quorum is in an abandoned timeline
     recovery_plan      its output
 """

@@ -916,3 +916,6 @@ _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_00
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.learner_splits_off_lost_child)
 _episode(quiet=True, extra_ms=40_000.0)(removal_episodes.unreadable_log_awaits_snapshot)
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.unreadable_log_of_lost_child)
+_episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
+    ancestor_episodes.corrupt_cession_hides_archived_child
+)
