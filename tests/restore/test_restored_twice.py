@@ -1,0 +1,46 @@
+"""Tests a restore of a restored cluster that was lost while it was archiving the log that it had been restored from."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import pytest
+
+from cluster.archive.names import BASES
+from cluster.cli.backup_plan import cut_fields
+from cluster.core.archiving.config import ArchiveConfig
+from cluster.core.config import CoreConfig
+from cluster.errors import ArchiveDamaged
+from cluster.restore.catalog import Archive
+from cluster.restore.restore import plan_restore
+from cluster.session.operations import Kind
+from tests.core.archiving.store import Store, started
+from tests.restore.restored import restored
+
+
+def test_a_restore_reports_an_end_before_the_earlier_restore(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, first, client = started()
+    key = max("abcdefgh", key=world.shard_of)
+    shard = world.shard_of(key)
+    first.refuses = lambda name: name.startswith(BASES)
+    client.insist(Kind.CREATE, key)
+    for _ in range(300):
+        assert client.insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
+        first.run(10)
+    first.run(1_000)
+    whole = plan_restore(Archive(first, "")).pasts[shard]
+    assert whole.base is None
+
+    monkeypatch.setattr("cluster.core.archiving.logs.READ_BYTES", 500)  # stands in for a log of many objects
+    second = Store(restored(first, core=CoreConfig(archive=ArchiveConfig(every_ms=100, object_bytes=500))))
+    second.run(5_000)
+    # The shard's base is not finished. Its turn comes last if it is still replaying when the other bases begin.
+    uploads = [each for each in second.objects.items() if not each[0].startswith(f"{BASES}{shard:05d}")]
+    silent = []
+    for count in range(1, len(uploads) + 1):  # the cluster is lost after this many uploads
+        second.objects = dict(uploads[:count])
+        with suppress(ArchiveDamaged):
+            plan = plan_restore(Archive(second, ""))
+            if plan.pasts[shard].last < whole.last and not any(cut_fields(plan).values()) and not plan.catalog.problems:
+                silent.append(plan.pasts[shard].last)
+    assert not silent, f"the first restore reached entry {whole.last}, but plans silently end at {min(silent)} to {max(silent)}"
