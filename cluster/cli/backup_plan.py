@@ -51,7 +51,7 @@ def shard_rows(archive: Archive, plan: Plan) -> list[dict[str, Any]]:
 def cut_fields(plan: Plan | None) -> dict[str, Any]:
     """Return the --json fields that describe what a restore omits.
 
-    left_out, unverified, healed, hidden, lost: as in `Plan`.
+    left_out, unverified, healed, hidden, lost, earlier_clusters: as in `Plan`.
     erased: the number of documents that are omitted because they were erased later.
     erased_histories: how many of those had only their history erased.
     erased_history_documents: their names, which are no secret because the documents continued to exist.
@@ -59,9 +59,10 @@ def cut_fields(plan: Plan | None) -> dict[str, Any]:
     """
     if plan is None:
         lists = ("before_gaps", "left_out", "unverified", "healed", "hidden", "lost", "erased_history_documents")
-        return {"erased": 0, "erased_histories": 0} | {name: [] for name in lists}
+        return {"erased": 0, "erased_histories": 0, "earlier_clusters": []} | {name: [] for name in lists}
     return {
         "before_gaps": [{"shard": shard, "until_ms": ms} for shard, ms in sorted(plan.catalog.before_gaps.items())],
+        "earlier_clusters": plan.earlier_clusters,
         "left_out": [row._asdict() for row in plan.left_out],
         "unverified": plan.unverified,
         "erased": len(plan.erased),
@@ -110,6 +111,9 @@ def say_cut(row: dict[str, Any], prefix: str = "", show: Callable[[str, str], No
     for each in row["before_gaps"]:
         lost = f"its commands after {moment(each['until_ms'], seconds=True)} UTC" if each["until_ms"] else "commands of any age"
         show(f"{prefix}shard {each['shard']} ends before a gap, and loses {lost}", "yellow")
+    for cluster in row["earlier_clusters"]:
+        advice = "that archive had commands that this one lacks, so consider restoring it instead"
+        show(f"{prefix}this cluster was restored from the archive of cluster {cluster}: {advice}", "yellow")
     for each in row["hidden"]:
         show(f"{prefix}shard {each['shard']} loses any later commands in {each['object']}", "yellow")
     for document in row["lost"]:

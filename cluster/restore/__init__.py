@@ -21,6 +21,7 @@ consistency      ends a restore at the consistent cut, and reports the omitted e
 omissions        audits a finished plan for archived commands that it omits without saying so
 coverage         audits a finished plan for ranges whose copy ends at a recovery
 ownership        proves which hashes a timeline owned, for those audits
+recorded         finds sources that end before what a recorded recovery or restore kept
 forks            matches recorded recoveries with archived timelines
 metadata         replays the system shard, and adapts the cluster metadata to a single node
 abandoned        finds the objects that an unsafe isolation has invalidated

@@ -40,6 +40,7 @@ from cluster.shard.system.recoveries import Recover, Row, decide
 from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, MapState
 from cluster.shardmap.nodes import PlacementSettings, RegisteredNode
+from cluster.shardmap.recoveries import Recovery
 from cluster.storage.bundles import BundleStore, bundle_hash
 from cluster.storage.history import HistoryStore
 from cluster.storage.memory import MemoryEngine
@@ -48,6 +49,9 @@ from cluster.storage.records import RecordStore
 REPLICA = ReplicaId(1)
 """The only replica of each shard. Replica ids can restart, because no old node can communicate with the restored cluster."""
 MEMORY_BYTES = 1 << 30
+_RESTORED_BY = "moot backup restore"
+_RESTORED_FROM = "restored from the archive of cluster "
+"""The author of a restore's record, and its reason up to the cluster ID. Later restores recognize the record by them."""
 
 
 class _Unmarked:
@@ -168,10 +172,9 @@ def restored_metadata(
     """
     ends = {each.shard: pasts[each.shard].last for each in shard_map.shards}
     rows = tuple([Row(shard, node.node, REPLICA, end, end) for shard, end in ends.items()])
-    why = f"restored from the archive of cluster {cluster}"
     origins = (*now.origins, cluster) if has_files else now.origins
     after = decide(
-        Recover("moot backup restore", why, (), rows),
+        Recover(_RESTORED_BY, _RESTORED_FROM + cluster, (), rows),
         replace(now, nodes=(), shard_map=shard_map),
         now_ms,
     )
@@ -184,6 +187,11 @@ def restored_metadata(
         protocol=max(now.protocol, LINES_PROTOCOL_VERSION),
         origins=origins,
     )
+
+
+def restored_from(record: Recovery) -> str:
+    """Return the ID of the cluster whose archive a recorded restore read, or "" for the record of a recovery."""
+    return record.reason.removeprefix(_RESTORED_FROM) if record.by == _RESTORED_BY else ""
 
 
 def restored_isolations(

@@ -27,6 +27,7 @@ from cluster.restore.coverage import stale_ends
 from cluster.restore.layout import Layout
 from cluster.restore.line_order import abandoned_until_ms
 from cluster.restore.ownership import ProvenRanges
+from cluster.restore.recorded import short_of_records
 from cluster.restore.restore_source import Base, LogSegment, RestoreSource, last_unlogged
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.entries import decode_entry, entry_time_ms
@@ -52,8 +53,9 @@ def early_ends(archive: Archive, catalog: Catalog, ending: Ending, metadata: Clu
     """Return the shards that end before a gap, each with the time up to which it is complete. Raises ArchiveDamaged.
 
     A shard ends early if the plan has cut it, if it is restored from an ancestor's state before its split, if part of its range
-    may be stale, or if the target time falls between its archived log and a later base, which does not show when its commands
-    ran. If the consistent cut undoes such a shard, the shard that takes over its range is included too.
+    may be stale, if a recorded recovery or restore kept more of it, or if the target time falls between its archived log and a
+    later base, which does not show when its commands ran. If the consistent cut undoes such a shard, the shard that takes over
+    its range is included too.
     """
     latest, layout, ends = ending.latest, ending.layout, dict(catalog.before_gaps)  # so far, the times are upper bounds
 
@@ -61,7 +63,7 @@ def early_ends(archive: Archive, catalog: Catalog, ending: Ending, metadata: Clu
         ends[shard] = min(end_ms, ends.get(shard, end_ms))
 
     inheritors = {shard for shard, source in latest.sources.items() if source.shard != shard}
-    for shard in sorted(inheritors | (ends.keys() & latest.pasts.keys())):
+    for shard in sorted(inheritors | short_of_records(catalog, latest, metadata).keys() | (ends.keys() & latest.pasts.keys())):
         lower(shard, newest_restored_ms(archive, latest.pasts[shard]))
     assert metadata.shard_map is not None, "the layout is derived from it"
     for shard, end_ms in stale_ends(archive, catalog, latest, metadata.shard_map):

@@ -51,6 +51,7 @@ from cluster.restore.metadata import REPLICA, SystemDocument, replay_metadata, r
 from cluster.restore.newest import newest_sources, update_gaps, with_newest
 from cluster.restore.omissions import audited, early_ends
 from cluster.restore.orphans import recorded_forks
+from cluster.restore.recorded import short_of_records
 from cluster.restore.restore_source import LogSegment, RestoreSource, SourceMissing, entries_after, older_pasts, past_of
 from cluster.restore.salvage import salvage
 from cluster.restore.sources import ArchivedRanges
@@ -94,6 +95,7 @@ class Plan:
     unverified: the reasons why the restored shards may be inconsistent with each other; empty if they are consistent.
     hidden: by shard, an unreadable object that may contain entries after the restored ones. A plan with such objects is
     accepted only with `skip_unreadable`.
+    earlier_clusters: the IDs of the clusters whose archives gave an earlier restore entries that this archive lacks.
     lost: the documents that are omitted because their packs are unreadable. A plan with such documents is accepted only with
     `skip_unreadable`.
     unreadable: the unreadable packs and other objects that the plan references but can proceed without.
@@ -110,6 +112,7 @@ class Plan:
     left_out: list[LeftOut]
     unverified: list[str]
     hidden: dict[ShardId, str]
+    earlier_clusters: list[str]
     lost: frozenset[DocumentId] = frozenset()
     unreadable: frozenset[str] = frozenset()
 
@@ -253,7 +256,10 @@ def planned(archive: Archive, catalog: Catalog, *, latest: bool = False, before_
     catalog.before_gaps = ends
     if left_out or catalog.before_gaps:
         newest_ms = max([newest_restored_ms(archive, pasts[shard]) for shard in catalog.mapped])
-    return Plan(catalog, system, metadata, shard_map, pasts, erased, files, newest_ms, left_out, ending.unverified, hidden)
+    earlier = sorted(set(short_of_records(catalog, ending.latest, system.metadata).values()) - {""})
+    return Plan(
+        catalog, system, metadata, shard_map, pasts, erased, files, newest_ms, left_out, ending.unverified, hidden, earlier
+    )
 
 
 def _regular_ending(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Any
 
 import pytest
 
@@ -11,11 +12,19 @@ from cluster.cli.backup_plan import cut_fields
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.config import CoreConfig
 from cluster.errors import ArchiveDamaged
+from cluster.restore import restore
 from cluster.restore.catalog import Archive
+from cluster.restore.metadata import restored_metadata
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
+from cluster.shard.model.cluster_metadata import ClusterMetadata
 from tests.core.archiving.store import Store, started
 from tests.restore.restored import restored
+
+
+def _from_earlier(*arguments: Any, has_files: bool) -> ClusterMetadata:
+    now, shard_map, pasts, node, _, now_ms = arguments
+    return restored_metadata(now, shard_map, pasts, node, "earlier", now_ms, has_files=has_files)
 
 
 def test_a_restore_reports_an_end_before_the_earlier_restore(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -32,15 +41,20 @@ def test_a_restore_reports_an_end_before_the_earlier_restore(monkeypatch: pytest
     assert whole.base is None
 
     monkeypatch.setattr("cluster.core.archiving.logs.READ_BYTES", 500)  # stands in for a log of many objects
+    # Simulated clusters have an empty ID.
+    monkeypatch.setattr(restore, "restored_metadata", _from_earlier)
     second = Store(restored(first, core=CoreConfig(archive=ArchiveConfig(every_ms=100, object_bytes=500))))
     second.run(5_000)
     # The shard's base is not finished. Its turn comes last if it is still replaying when the other bases begin.
     uploads = [each for each in second.objects.items() if not each[0].startswith(f"{BASES}{shard:05d}")]
-    silent = []
+    short = 0
     for count in range(1, len(uploads) + 1):  # the cluster is lost after this many uploads
         second.objects = dict(uploads[:count])
         with suppress(ArchiveDamaged):
             plan = plan_restore(Archive(second, ""))
-            if plan.pasts[shard].last < whole.last and not any(cut_fields(plan).values()) and not plan.catalog.problems:
-                silent.append(plan.pasts[shard].last)
-    assert not silent, f"the first restore reached entry {whole.last}, but plans silently end at {min(silent)} to {max(silent)}"
+            is_short = plan.pasts[shard].last < whole.last
+            assert (shard in plan.catalog.before_gaps) == is_short
+            assert not is_short or cut_fields(plan)["earlier_clusters"] == ["earlier"]
+            short += is_short
+    assert short
+    assert not any(cut_fields(plan).values())
