@@ -324,6 +324,8 @@ def checked(
             break
         plan = _planned_or_advice(archive, catalog, latest=latest, before_gaps=before_gaps)
     catalog.problems |= {name: what for name, what in lacks.problems.items() if name not in catalog.problems}
+    for name in map(code_name, lacks.bundles):  # an earlier listing may have missed it
+        catalog.problems.pop(name, None)
     catalog.files_unarchived = lacks.files_unarchived
     _find_code(archive, catalog, plan.system, plan.pasts[SYSTEM_SHARD], code)
     _check_code(plan, lacks)

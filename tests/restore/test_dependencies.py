@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
 from chaos.sim.bare_admin import run_command
@@ -197,6 +199,19 @@ def test_the_plan_of_a_restore_refuses_damaged_code_only_if_it_is_needed() -> No
     forget_deployments(store)
     with pytest.raises(ArchiveDamaged, match=f"{name}.*from a copy"):
         plan_restore(Archive(store, ""))
+
+
+def test_code_that_arrives_during_planning_is_restored(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, store, client = started()
+    add(client, store, 3)
+    store.run(1_000)
+    forget_deployments(store)
+    archive, listings = Archive(store, ""), count()
+    monkeypatch.setattr(archive, "names", lambda prefix: [] if prefix == CODE and not next(listings) else store.names(prefix))
+    plan = plan_restore(archive)
+    assert not plan.catalog.problems
+    monkeypatch.setattr("tests.restore.restored.plan_restore", lambda *arguments, **options: plan)
+    assert record(restored(store), "a") == record(world, "a")
 
 
 @pytest.mark.parametrize("base_every_ms", [500.0, DAY_MS], ids=["in a base", "in the log"])
