@@ -18,8 +18,10 @@ from cluster.restore.metadata import restored_metadata
 from cluster.restore.restore import plan_restore
 from cluster.session.operations import Kind
 from cluster.shard.model.cluster_metadata import ClusterMetadata
+from cluster.shardmap.hashing import key_hash
 from tests.core.archiving.store import Store, started
 from tests.restore.restored import restored
+from tests.restore.test_restore import lose
 
 
 def _from_earlier(*arguments: Any, has_files: bool) -> ClusterMetadata:
@@ -58,3 +60,25 @@ def test_a_restore_reports_an_end_before_the_earlier_restore(monkeypatch: pytest
             short += is_short
     assert short
     assert not any(cut_fields(plan).values())
+
+
+def test_a_restore_reports_a_child_that_ends_at_its_split() -> None:
+    world, first, client = started()
+    first.refuses = lambda name: name.startswith(BASES)
+    key = "a"
+    parent = world.shard_of(key)
+    client.insist(Kind.CREATE, key)
+    world.tell_system("split", {"shard": parent, "at": key_hash("tally", key)})
+    first.run(2_000)
+    child = world.shard_of(key)
+    assert child != parent
+    assert client.insist(Kind.SEND, key, "add", {"amount": 1}).failure is None
+    first.run(1_000)
+
+    second = Store(restored(first, core=CoreConfig(archive=ArchiveConfig(every_ms=100))))
+    second.run(5_000)
+    for name in second.names(f"{BASES}{parent:05d}") + second.names(f"{BASES}{child:05d}"):
+        del second.objects[name]
+    assert not plan_restore(Archive(second, "")).catalog.before_gaps
+    lose(second, child, 0)
+    assert child in plan_restore(Archive(second, ""), latest=True).catalog.before_gaps
