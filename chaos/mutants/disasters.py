@@ -37,6 +37,7 @@ from cluster.placement import recovery_omissions, recovery_ranges, recovery_sour
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
+from cluster.restore import omissions
 from cluster.restore.survivors import ArchiveSource
 from cluster.router import Router
 from cluster.shard import applying, parking
@@ -678,6 +679,7 @@ def corrupt_reserve_displaced(patch: Patch) -> None:
 @mutant("a split erases a corrupt child in favor of its older reserve", _in("split-over-two-copies"), checker="losses")
 def newer_child_erased(patch: Patch) -> None:
     patch.set(ReplicaLifecycle, "_needs_both", lambda lifecycle, shard: False)
+
     def vacate(lifecycle: ReplicaLifecycle, shard: ShardId) -> Vacancy:
         if shard not in lifecycle._held.lost:
             return Vacancy.FREE
@@ -868,3 +870,8 @@ def lost_copy_erased_for_replacement(patch: Patch) -> None:
 @mutant("a recovered shard's child needs no second copy", _in("replaced-parent-of-recovered-child"), checker="losses")
 def reserve_released_for_only_voter(patch: Patch) -> None:
     patch.set(reserves, "_is_alone_by_design", lambda shard: len(shard.replicas) == 1 and shard.start > 0)
+
+
+@mutant("a restore ignores how much an earlier restore kept", _in("restored-log-partly-shipped"), checker="losses")
+def earlier_restore_ignored(patch: Patch) -> None:
+    patch.set(omissions, "short_of_records", lambda *arguments: {})

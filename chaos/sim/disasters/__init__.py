@@ -39,6 +39,7 @@ range_episodes.py      episodes in which a recovery has two copies of a hash ran
 remedy_episodes.py     episodes in which the usual remedy for a halt cannot work
 removal_episodes.py    episodes in which a recovery fails to keep or to stop a replica that it replaces
 rerun_episodes.py      episodes in which a recovery depends on an earlier run's plan or record
+restored_episodes.py   episodes in which a restored cluster is lost before its own archive is complete
 retention_episodes.py  episodes in which an outdated base seems to cover the range of a shard that has none
 split_episodes.py      episodes in which the archive is missing one side of a split
 survivor_episodes.py   episodes in which a surviving replica has data that it cannot serve

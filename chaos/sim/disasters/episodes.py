@@ -33,6 +33,7 @@ from chaos.sim.disasters import (
     remedy_episodes,
     removal_episodes,
     rerun_episodes,
+    restored_episodes,
     retention_episodes,
     split_episodes,
     survivor_episodes,
@@ -914,3 +915,4 @@ _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_00
     ancestor_episodes.baseless_log_ahead_of_unapplied_cession
 )
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.learner_splits_off_lost_child)
+_episode(archive=TINY_LOGS, quiet=True, extra_ms=20_000.0)(restored_episodes.restored_log_partly_shipped)
