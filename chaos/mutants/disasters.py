@@ -37,6 +37,7 @@ from cluster.placement import recovery_omissions, recovery_ranges, recovery_sour
 from cluster.placement.recovery_plan import ShardRecovery
 from cluster.placement.recovery_sources import Sources
 from cluster.placement.surveys import Continuations, StoredCopy, SurvivingReplica
+from cluster.restore import omissions
 from cluster.restore.survivors import ArchiveSource
 from cluster.router import Router
 from cluster.shard import applying, parking
@@ -880,3 +881,8 @@ def reserve_released_for_only_voter(patch: Patch) -> None:
 @mutant("an unreadable log block makes a reserve unusable", _in("unreadable-log-awaits-snapshot"), checker="losses")
 def hole_in_log_condemns_reserve(patch: Patch) -> None:
     patch.set(shard_copy, "_ends_intact", lambda engine, prefix: False)
+
+
+@mutant("a restore ignores how much an earlier restore kept", _in("restored-log-partly-shipped"), checker="losses")
+def earlier_restore_ignored(patch: Patch) -> None:
+    patch.set(omissions, "short_of_records", lambda *arguments: {})

@@ -33,6 +33,7 @@ from chaos.sim.disasters import (
     remedy_episodes,
     removal_episodes,
     rerun_episodes,
+    restored_episodes,
     retention_episodes,
     split_episodes,
     survivor_episodes,
@@ -919,3 +920,6 @@ _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.unreadable_log
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
     ancestor_episodes.corrupt_cession_hides_archived_child
 )
+
+
+_episode(archive=TINY_LOGS, quiet=True, extra_ms=20_000.0)(restored_episodes.restored_log_partly_shipped)
