@@ -21,7 +21,7 @@ from cluster.overview.calls import Place, ask_one
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import RecoveryPlan
 from cluster.restore.catalog import read_catalog
-from cluster.shardmap.hashing import key_hash
+from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
     from chaos.checkers.disasters.journals import LogPlace
@@ -502,3 +502,46 @@ async def corrupt_cession_hides_archived_child(stage: Stage) -> None:
         keeps = f"keeps {order.kept} from the {order.origin}: {order.caution!r}"
         raise Violation("losses", f"the archive has shard {child} up to {written}, but the plan {keeps}")
     stage.use_archive()
+
+
+async def abandoned_child_beside_short_log(stage: Stage) -> None:
+    """A parent takes over a child's range, runs a few commands and loses its log. Then the child's only voter returns."""
+    world, node = stage.world, stage.world.nodes[N4]
+    for number in range(1, 9):  # each later shard makes the planner doubt one more entry after the fork
+        await stage.split(PARENT, HASH_SPACE - number)
+    await stage.elect(PARENT, N2)
+    await stage.write()
+    stage.partition(N1)
+    child = await stage.split(PARENT, MIDDLE)
+    await world.machines.add()
+    await until(lambda: node.up)
+    stage.ignore_invitations(N4, PARENT)
+    await stage.move(child, N1, N4)
+    await stage.elect(child, N4)
+    await stage.demote_followers(child)
+    await stage.housekeep()
+    node.kill(1.0)
+    stage.destroy(N2, N3)
+    stage.partition(N4)
+    await stage.try_recovery(N2, N3)
+    await stage.write([LAST_KEY], times=3)
+    written = world.journals.commands[LAST_KEY][-1].logged
+    await stage.housekeep()  # N1 has synced all commands
+    stage.lose_log(PARENT, N1)
+    await until(lambda: PARENT not in world.nodes[N1].core.replicas)
+    node.restart()
+    await until(lambda: node.up)
+    work = Recovery(world.machines.places, frozenset({N2, N3}))
+    try:
+        plan = await work.plan()
+    except NothingSurvives:
+        stage.destroy(N4)  # as the error advises
+        return
+    world.safety_copies.began(plan)
+    await work.carry_out(plan, "an episode", lambda _: None)
+    stage.end_partitions()
+    await stage.housekeep()
+    await stage.write([LAST_KEY])
+    if (logged := world.journals.commands[LAST_KEY][-1].logged) < written:
+        told = [each.caution for each in plan.shards if each.caution] + list(plan.superseded)
+        raise Violation("losses", f"{LAST_KEY} had commands up to {written}, but continues at {logged} (told: {told})")

@@ -902,6 +902,7 @@ _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_00
 _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_with_quorum)
 _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_behind_new_split)
 _episode(quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_child_beside_live_parent)
+_episode(quiet=True, extra_ms=60_000.0)(ancestor_episodes.abandoned_child_beside_short_log)
 _episode(archive=SMALL_BACKLOG, quiet=True, extra_ms=30_000.0)(ancestor_episodes.late_parent_beside_loaded_child)
 _episode(quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_meets_corrupt_voters)
 _episode(quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_awaits_snapshot)
