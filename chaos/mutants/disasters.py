@@ -886,3 +886,8 @@ def hole_in_log_condemns_reserve(patch: Patch) -> None:
 @mutant("a restore ignores how much an earlier restore kept", _in("restored-log-partly-shipped"), checker="losses")
 def earlier_restore_ignored(patch: Patch) -> None:
     patch.set(omissions, "short_of_records", lambda *arguments: {})
+
+
+@mutant("a guard relies on a cession that is only presumed", _in("abandoned-child-beside-short-log"), checker="losses")
+def presumed_cession_trusted(patch: Patch) -> None:
+    patch.set(Sources, "possible_owners", lambda sources, at: [each.replica for each in sources.copies_at[at]])

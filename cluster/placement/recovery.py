@@ -233,7 +233,7 @@ def _superseded(
 def _has_ended(sources: Sources, copy: StoredCopy) -> bool:
     """Return whether a copy has entries, and its shard or its first hash has continued in a later timeline."""
     shard = copy.replica.shard
-    covering = [] if shard == SYSTEM_SHARD else [each.replica for each in sources.copies_at[copy.start]]
+    covering = [] if shard == SYSTEM_SHARD else sources.possible_owners(copy.start)
     lines = [line_at(copy.start, each.line, each.splits) for each in (*sources.replicas(shard).values(), *covering)]
     return bool(copy.replica.extent.index) and max(lines, default=0) > copy.replica.line
 

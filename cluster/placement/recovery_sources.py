@@ -165,6 +165,11 @@ class Sources:
         replicas, others = tuple(map(ranked, survey.replicas)), tuple(map(ranked, survey.other_copies))
         return replace(survey, replicas=replicas, other_copies=others)
 
+    def possible_owners(self, at: int) -> list[SurvivingReplica]:
+        """Return the copies that cover a hash, both with and without their presumed cessions. A guard must allow for either."""
+        doubted = [each for each in self.doubted if each.start <= at < each.replica.end]
+        return [each.replica for each in (*self.copies_at[at], *doubted)]
+
     @property
     def held(self) -> Iterable[ShardId]:
         """The shards that have a surviving replica."""

@@ -32,7 +32,7 @@ def check_not_abandoned(sources: Sources, shard: ShardId, at: int) -> None:
 def _later_copies(sources: Sources, shard: ShardId, at: int) -> Iterator[tuple[ShardId, str]]:
     """Yield the shard and a description of each stored or archived copy in a later timeline."""
     line = max(each.line for each in sources.replicas(shard).values())
-    for other in [each.replica for each in sources.copies_at[at]] if shard != SYSTEM_SHARD else ():
+    for other in sources.possible_owners(at) if shard != SYSTEM_SHARD else ():
         shows_all_splits = not (other.is_corrupt or other.damaged_through)
         if other.shard != shard and shows_all_splits and line_at(at, other.line, other.splits) > line:
             yield other.shard, f"shard {other.shard} has had the range of shard {shard}"
