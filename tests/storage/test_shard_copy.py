@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
+from collections.abc import Iterator
+from contextlib import nullcontext, suppress
 
 import pytest
 
 from chaos.sim.disk import Disk
 from cluster.errors import StorageDamaged
-from cluster.ids import ShardId
+from cluster.ids import DocumentId, LogIndex, ReplicaId, ShardId, Term
+from cluster.raft.effects import Persist
+from cluster.raft.messages import Configuration, HardState, Run
+from cluster.shard.salvage import Salvage, read_salvage
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
+from cluster.storage.log import ShardLog
 from cluster.storage.memory import MemoryEngine
+from cluster.storage.records import RecordStore
 from cluster.storage.shard_copy import copy_shard
 
 SHARD, NEIGHBOUR = ShardId(1), ShardId(2)
+FIRST = Configuration(())
 
 
 def test_a_copy_has_the_sound_and_the_damaged_values_of_one_shard() -> None:
@@ -59,3 +66,44 @@ def test_an_unreadable_log_block_marks_a_copy_only_if_it_hides_the_end(unreadabl
         list(map(disk.write, copy_shard(disk, SHARD, target)))
     assert disk.get(Family.LOG, keys.log_entry(target, unreadable)) is None
     assert (disk.get(Family.META, keys.shard_meta(target, keys.SHARD_DAMAGED)) is not None) == is_marked
+
+
+class TwoHoles(Disk):
+    """A disk on which two blocks of the log are unreadable."""
+
+    def scan(self, family: Family, start: bytes, end: bytes, **options: int) -> Iterator[tuple[bytes, bytes]]:
+        for key, value in super().scan(family, start, end, **options):
+            if family is Family.LOG and key in (keys.log_entry(SHARD, 10), keys.log_entry(SHARD, 190)):
+                raise StorageDamaged("a block is corrupt")
+            yield key, value
+
+
+def _fill(disk: Disk) -> Disk:
+    """Store 200 entries, of which the checkpoints include 50."""
+    batch, run = Batch(), Run(LogIndex(1), Term(1), [b""] * 200)
+    ShardLog.open(disk, SHARD).persist(batch, Persist(Term(1), 0, HardState(Term(1), ReplicaId(0)), None, [run], None))
+    RecordStore(disk, SHARD).put_written_through(batch, LogIndex(50))
+    disk.write(batch)
+    return disk
+
+
+def _check_copy(disk: Disk) -> None:
+    original = read_salvage(disk, SHARD, FIRST)
+    assert isinstance(original, Salvage)
+    with suppress(StorageDamaged):
+        list(map(disk.write, copy_shard(disk, SHARD, keys.aside(SHARD))))
+    copy = read_salvage(disk, keys.aside(SHARD), FIRST)
+    assert isinstance(copy, Salvage), copy
+    assert copy.last_index == original.last_index
+
+
+def test_an_unreadable_block_of_an_unfinished_snapshot_leaves_the_copy_usable() -> None:
+    disk, batch, document = _fill(Disk(lambda *_: None)), Batch(), DocumentId("space", "key")
+    RecordStore(disk, SHARD).put(batch, 1, document, b"of the next generation")
+    disk.write(batch)
+    disk.unreadable = Family.RECORDS, keys.record(keys.records_prefix(SHARD, 1), document)
+    _check_copy(disk)
+
+
+def test_the_entries_between_two_unreadable_blocks_are_copied() -> None:
+    _check_copy(_fill(TwoHoles(lambda *_: None)))
