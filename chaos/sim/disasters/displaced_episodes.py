@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 N1, N2, N3, N4 = (NodeId(f"n{number}") for number in range(1, 5))
 FIRST = ShardId(1)
+ROUNDS = 4
+"""Enough housekeeping rounds for a leader to replace a lost replica."""
 
 
 async def lost_log_displaces_history(stage: Stage) -> None:
@@ -30,7 +32,9 @@ async def lost_log_displaces_history(stage: Stage) -> None:
     await stage.housekeep()
     rows, lost = _history_rows(stage, N1), replicas[FIRST].replica
     stage.lose_log(FIRST, N1)
-    await until(lambda: FIRST in replicas and replicas[FIRST].replica != lost)
+    for _ in range(ROUNDS):  # the invitation may rightly wait until N4 has the history
+        if FIRST not in replicas or replicas[FIRST].replica == lost:
+            await stage.housekeep()
     stage.destroy(N2)
     _check_history(stage, rows)
     stage.restart(N1, N4)
