@@ -212,7 +212,9 @@ class ReplicaLifecycle:
         return salvage is not None and bool(salvage.last_index if isinstance(salvage, Salvage) else salvage.saved)
 
     def _needs_both(self, shard: ShardId) -> bool:
-        """Whether a stopped copy and the reserve that is set aside must both stay, because either may have unique documents."""
+        """Whether a stopped copy and the reserve that is set aside must both stay, because either may have unique data."""
+        if self._survivors.best_lacks_history(shard):
+            return not self._reserves.is_confirmed(shard)  # an only voter may have no other node for its second replica
         copies = self._survivors.copies(shard)
         if len(copies) <= 1 or self._reserves.may_drop_either(shard):
             return False
@@ -223,6 +225,8 @@ class ReplicaLifecycle:
 
     def _keeps_aside(self, shard: ShardId) -> bool:
         """Whether the reserve that is set aside is kept, rather than the one in place."""
+        if self._survivors.best_lacks_history(shard):  # the voters have confirmed the documents of the best copy
+            return not self._survivors.prefers_aside(shard)
         return self._survivors.prefers_aside(shard) or (self._aside.is_corrupt(shard) and self._ends_at_split(shard))
 
     def _ends_at_split(self, shard: ShardId) -> bool:

@@ -161,9 +161,12 @@ class Reserves:
 
     def may_drop_either(self, shard: ShardId) -> bool:
         """Return whether a plan has named one of two stopped copies of a shard, or the voters confirm the one in place."""
-        record = self._held.records[shard]
-        heirs = self._heirs(record.shard)
-        return record.why == _RECOVERED or (bool(heirs) and all(map(self._second_copies.is_confirmed, heirs)))
+        return self._held.records[shard].why == _RECOVERED or self.is_confirmed(shard)
+
+    def is_confirmed(self, shard: ShardId) -> bool:
+        """Return whether the voters confirm the whole range of the stopped copy in place. An only voter is enough."""
+        heirs = self._heirs(self._held.records[shard].shard)
+        return bool(heirs) and all(map(self._second_copies.is_confirmed, heirs))
 
     def _all_in(self, start: int, end: int, holds: Callable[[Shard], bool]) -> bool:
         """Return whether the map has the shards of a split-off range, and a condition holds for all of them."""

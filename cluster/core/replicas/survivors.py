@@ -176,6 +176,16 @@ class Survivors:
         successor = self._in_place(shard)
         return successor is None or (not aside.is_corrupt and (successor.is_corrupt or aside.newness > successor.newness))
 
+    def best_lacks_history(self, shard: ShardId) -> bool:
+        """Return whether the lesser of two copies is usable, and has command history that the best one is missing."""
+        copies = self.copies(shard)
+        if len(copies) <= 1 or copies[1].is_corrupt:
+            return False
+        best, other = copies
+        (after, last), (own_after, own_last) = best.history_gap, other.history_gap
+        last = min(last, max(other.applied, other.saved))
+        return after < last and (after < own_after or own_last < last)
+
     def _copies(self, shard: ShardId, refused: list[RefusedHeal]) -> list[SurvivingReplica]:
         """Return this node's copies of a shard, best first. Raises StaleConfiguration while one is about to be opened."""
         found = [(self._in_place(shard), False), (self._set_aside(shard), True)]
