@@ -5,36 +5,38 @@ Invariant: a corrupt value stays corrupt. Every other value gets a new checksum 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import suppress
 
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Engine, Family, scan_bytes
+from cluster.storage.log import ShardLog
+from cluster.storage.records import RecordStore
 
 SLICE_BYTES = 512 * 1024
+
+Pairs = list[tuple[bytes, bytes]]
 
 
 def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Batch]:
     """Lazily yield the copy in batches. The source must not change meanwhile.
 
     If a block is unreadable, the rest is copied from both ends toward it. Missing history is noted, and a hole in the log
-    counts as corrupt entries. In any other case the copy is marked as damaged, and StorageDamaged is raised after the last
-    batch.
+    counts as corrupt entries. A hole in an unused generation only discards the progress of a snapshot transfer. In any other
+    case the copy is marked as damaged, and StorageDamaged is raised after the last batch.
     """
     lacks_history, damage = False, None
     for (family, old), (_, new) in zip(keys.shard_prefixes(source), keys.shard_prefixes(target), strict=True):
         try:
-            for pairs in _slices(engine, family, old, keys.after_prefix(old)):
-                batch = Batch()
-                for key, value in pairs:
-                    moved = new + key[len(old) :]
-                    batch.put(family, moved, _resealed(family, key, value, moved))
-                yield batch
+            for pairs in _slices(engine, source, family, old, keys.after_prefix(old)):
+                yield _moved(family, pairs, new)
         except StorageDamaged as error:
             if family is Family.HISTORY:
                 lacks_history = True
+            elif family in (Family.RECORDS, Family.WAITS) and (yield from _copy_current(engine, family, source, target)):
+                yield _forget_transfer(target)
             elif family is not Family.LOG or not _ends_intact(engine, old):
                 damage = error
     if lacks_history:
@@ -44,7 +46,34 @@ def copy_shard(engine: Engine, source: ShardId, target: ShardId) -> Iterator[Bat
         raise damage
 
 
-def _slices(engine: Engine, family: Family, start: bytes, end: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+def _moved(family: Family, pairs: Pairs, prefix: bytes) -> Batch:
+    """Return a batch that stores pairs under another prefix of the same length."""
+    batch = Batch()
+    for key, value in pairs:
+        moved = prefix + key[len(prefix) :]
+        batch.put(family, moved, _resealed(family, key, value, moved))
+    return batch
+
+
+def _copy_current(engine: Engine, family: Family, source: ShardId, target: ShardId) -> Generator[Batch, None, bool]:
+    """Copy only the current generation, which may lie between unreadable blocks. Returns whether all of it is readable."""
+    with suppress(StorageDamaged):
+        generation = RecordStore(engine, source).generation
+        old, new = keys.records_prefix(source, generation), keys.records_prefix(target, generation)  # WAITS has the same
+        for pairs in _slices(engine, source, family, old, keys.after_prefix(old)):
+            yield _moved(family, pairs, new)
+        return True
+    return False
+
+
+def _forget_transfer(shard: ShardId) -> Batch:
+    """Return a batch that keeps a snapshot transfer from resuming, because received checkpoints may be missing."""
+    batch = Batch()
+    batch.delete(Family.META, keys.shard_meta(shard, keys.SHARD_PARTIAL))
+    return batch
+
+
+def _slices(engine: Engine, shard: ShardId, family: Family, start: bytes, end: bytes) -> Iterator[Pairs]:
     """Yield the pairs in a range. At an unreadable block, read backward from the end, and then raise StorageDamaged."""
     try:
         while pairs := scan_bytes(engine, family, start, end, SLICE_BYTES):
@@ -55,10 +84,22 @@ def _slices(engine: Engine, family: Family, start: bytes, end: bytes) -> Iterato
             while pairs := list(engine.scan(family, start, end, limit=1)):
                 yield pairs
                 start = pairs[0][0] + b"\0"
-        while pairs := list(engine.scan(family, start, end, limit=1, reverse=True)):
-            yield pairs
-            end = pairs[-1][0]
+        with suppress(StorageDamaged):
+            while pairs := list(engine.scan(family, start, end, limit=1, reverse=True)):
+                yield pairs
+                end = pairs[-1][0]
+        if family is Family.LOG:
+            yield from _entries_within(engine, shard, start, end)
         raise
+
+
+def _entries_within(engine: Engine, shard: ShardId, start: bytes, end: bytes) -> Iterator[Pairs]:
+    """Yield the readable log entries in a range. Each is sought by its index, so an unreadable block hides no others."""
+    log, _ = ShardLog.open_damaged(engine, shard)
+    for index in range(log.first_index, log.last_index + 1):
+        if start <= (key := keys.log_entry(shard, index)) < end:
+            with suppress(StorageDamaged):
+                yield list(engine.scan(Family.LOG, key, key + b"\0", limit=1))
 
 
 def _ends_intact(engine: Engine, prefix: bytes) -> bool:

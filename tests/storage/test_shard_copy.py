@@ -43,7 +43,7 @@ def test_a_copy_has_the_sound_and_the_damaged_values_of_one_shard() -> None:
 
 def test_a_copy_has_the_values_around_an_unreadable_block_and_is_marked_as_damaged() -> None:
     disk, batch, target = Disk(lambda *_: None), Batch(), keys.aside(SHARD)
-    old, new = (dict(keys.shard_prefixes(shard))[Family.RECORDS] for shard in (SHARD, target))
+    old, new = (keys.records_prefix(shard, 0) for shard in (SHARD, target))
     for number in range(200):
         batch.put(Family.RECORDS, old + bytes([number]), b"")
     disk.write(batch)
@@ -100,9 +100,11 @@ def _check_copy(disk: Disk) -> None:
 def test_an_unreadable_block_of_an_unfinished_snapshot_leaves_the_copy_usable() -> None:
     disk, batch, document = _fill(Disk(lambda *_: None)), Batch(), DocumentId("space", "key")
     RecordStore(disk, SHARD).put(batch, 1, document, b"of the next generation")
+    RecordStore(disk, SHARD).put_transfer_note(batch, keys.SHARD_PARTIAL, b"progress")
     disk.write(batch)
     disk.unreadable = Family.RECORDS, keys.record(keys.records_prefix(SHARD, 1), document)
     _check_copy(disk)
+    assert RecordStore(disk, keys.aside(SHARD)).transfer_note(keys.SHARD_PARTIAL) is None
 
 
 def test_the_entries_between_two_unreadable_blocks_are_copied() -> None:
