@@ -886,3 +886,13 @@ def hole_in_log_condemns_reserve(patch: Patch) -> None:
 @mutant("a restore ignores how much an earlier restore kept", _in("restored-log-partly-shipped"), checker="losses")
 def earlier_restore_ignored(patch: Patch) -> None:
     patch.set(omissions, "short_of_records", lambda *arguments: {})
+
+
+@mutant("a successor without history displaces its reserve", _in("removed-learner-displaces-history"), checker="losses")
+def history_displaced(patch: Patch) -> None:
+    patch.set(Survivors, "best_lacks_history", lambda survivors, shard: False)
+
+
+@mutant("a lost replica without history displaces its reserve", _in("lost-log-displaces-history"), checker="losses")
+def history_displaced_by_lost(patch: Patch) -> None:
+    patch.set(Survivors, "best_lacks_history", lambda survivors, shard: False)

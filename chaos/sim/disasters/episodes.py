@@ -16,6 +16,7 @@ from chaos.sim.disasters import (
     base_episodes,
     cold_episodes,
     copy_episodes,
+    displaced_episodes,
     election_episodes,
     erasure_episodes,
     expiry_episodes,
@@ -923,3 +924,5 @@ _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_00
 
 
 _episode(archive=TINY_LOGS, quiet=True, extra_ms=20_000.0)(restored_episodes.restored_log_partly_shipped)
+_episode(nodes=4, quiet=True, extra_ms=40_000.0)(displaced_episodes.lost_log_displaces_history)
+_episode(quiet=True, extra_ms=40_000.0)(displaced_episodes.removed_learner_displaces_history)
