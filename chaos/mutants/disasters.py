@@ -891,3 +891,13 @@ def earlier_restore_ignored(patch: Patch) -> None:
 @mutant("a guard relies on a cession that is only presumed", _in("abandoned-child-beside-short-log"), checker="losses")
 def presumed_cession_trusted(patch: Patch) -> None:
     patch.set(Sources, "possible_owners", lambda sources, at: [each.replica for each in sources.copies_at[at]])
+
+
+@mutant("a successor without history displaces its reserve", _in("removed-learner-displaces-history"), checker="losses")
+def history_displaced(patch: Patch) -> None:
+    patch.set(Survivors, "best_lacks_history", lambda survivors, shard: False)
+
+
+@mutant("a lost replica without history displaces its reserve", _in("lost-log-displaces-history"), checker="losses")
+def history_displaced_by_lost(patch: Patch) -> None:
+    patch.set(Survivors, "best_lacks_history", lambda survivors, shard: False)
