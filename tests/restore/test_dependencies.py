@@ -12,7 +12,6 @@ from cluster.archive.names import CODE, DAY_MS, FILES, PACKS, code_name, pack_na
 from cluster.archive.packs import Pack, decode_pack, encode_pack
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.errors import ArchiveDamaged
-from cluster.ids import NodeId
 from cluster.node.base_checks import BaseChecks
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery import plan_recovery
@@ -54,7 +53,7 @@ def lose_majority(store: Store) -> None:
 def drop_replica(store: Store) -> None:
     """n1 has no replica of tally/a."""
     core, shard = store.world.nodes["n1"].core, shard_of(store.world)
-    core._lifecycle._remove(shard, core.replicas[shard].raft.term, NodeId("n2"))
+    core._held.remove(shard, core.replicas[shard].raft.term)
 
 
 def planned(store: Store, **options: bool) -> tuple[Recovery, RecoveryPlan]:

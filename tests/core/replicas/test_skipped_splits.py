@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import QuorumStands
+from cluster.errors import StaleConfiguration
 from cluster.ids import SYSTEM_SHARD
 from cluster.placement.recovery import SHARD_IDS_SKIPPED
 from cluster.placement.recovery_plan import Origin
@@ -22,13 +22,18 @@ def damage(node: SimulatedNode) -> None:
     node.core.replicas[PARENT].found_unreadable("a record is rotten", node.core._turn)
 
 
+def has_skipped(node: SimulatedNode) -> bool:
+    """The replica is missing for a moment, while its node copies it to a reserve."""
+    return PARENT in node.core.replicas and node.core.replicas[PARENT].cache.interval[1] == AT
+
+
 def skip(world: World, leader: SimulatedNode, late: SimulatedNode, *, damaged: bool = False) -> None:
     """A voter comes back, and gets the old shard by snapshot. The state of the new one is slow to come."""
     late.boot()
     ignore(late, InviteItem, lambda item: leader.up)
     if damaged:
         damage(late)
-    world.run_until(lambda: late.core.replicas[PARENT].cache.interval[1] == AT)
+    world.run_until(lambda: has_skipped(late))
     for _ in range(3):
         world.client(leader.name).result(Kind.SEND, STAYS, "add", {"amount": 1})
 
@@ -83,8 +88,11 @@ def test_a_damaged_voter_is_repaired_before_the_split_is_reported() -> None:
     assert replica.raft.snapshot.index == begins
 
 
-def bereft_behind_a_split(*, planned_there: bool = True) -> tuple[World, SimulatedNode, list[str]]:
-    """The survivor has skipped a split, and the nodes that could have the new shard are lost. Also returns these."""
+def bereft_behind_a_split(*, planned_there: bool = True, reserve: bool = False) -> tuple[World, SimulatedNode, list[str]]:
+    """The survivor has skipped a split, and the nodes that could have the new shard are lost. Also returns these.
+
+    reserve: whether it keeps the reserve from before the snapshot. A snapshot on release 0.3 leaves none.
+    """
     world, _ = tallies(*KEYS, nodes=3, shards=1, compaction=SHORT_LOGS, registry=True)
     leader = world.leader(STAYS)
     late, acking = world.others(leader)
@@ -98,7 +106,9 @@ def bereft_behind_a_split(*, planned_there: bool = True) -> tuple[World, Simulat
         ignore(late, MetadataReply, lambda item: leader.up)
         for kind in (SnapshotOpening, RaftItem):
             ignore(late, kind, lambda item: leader.up and item.shard == SYSTEM_SHARD)
-    world.run_until(lambda: late.core.replicas[PARENT].cache.interval[1] == AT)
+    world.run_until(lambda: has_skipped(late))
+    if not reserve:
+        late.core._lifecycle._aside.erase(PARENT)
     leader.crash()
     world.run(2_000)
     assert bool(late.core.metadata.current.shard_map.splits) == planned_there
@@ -110,6 +120,13 @@ def test_a_recovery_names_the_shard_that_its_survivor_has_skipped(planned_there:
     """The operator was not told of the loss."""
     world, _, lost = bereft_behind_a_split(planned_there=planned_there)
     assert planned(world, *lost).dead == (CHILD if planned_there else len(lost) * SHARD_IDS_SKIPPED,)
+
+
+@pytest.mark.parametrize("planned_there", [True, False])
+def test_a_skipped_shard_is_recovered_from_the_reserve_of_its_parent(planned_there: bool) -> None:
+    world, survivor, lost = bereft_behind_a_split(planned_there=planned_there, reserve=True)
+    assert recover(world, *lost).shards[-1].origin is Origin.RESERVE
+    assert world.client(survivor.name).insist(Kind.READ, LEAVES).payload == b'{"numbers":[0]}'
 
 
 def test_a_shard_that_has_skipped_a_split_can_be_recovered_alone() -> None:
@@ -151,5 +168,5 @@ def test_a_new_shard_that_a_survivor_has_or_will_create_is_not_dead() -> None:
     acking.boot()
     acking.core._splits._copy = lambda shard, now_ms: None  # type: ignore[method-assign]
     world.run(2_000)
-    with pytest.raises(QuorumStands):
+    with pytest.raises(StaleConfiguration, match=f"repeat this command when {acking.name} has caught up"):
         planned(world, leader.name)
