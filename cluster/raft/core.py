@@ -458,6 +458,11 @@ class Raft:
         return replication.deadline_ms(state) if state.role is LEADER else state.deadline_ms
 
     @property
+    def has_pending_reads(self) -> bool:
+        """Whether reads are waiting for `PeerAcked`. That includes those that the owner has since answered otherwise."""
+        return bool(self._state.reads_waiting)
+
+    @property
     def asleep(self) -> bool:
         """Whether this replica is quiesced: it has no deadline, and only an event can wake it."""
         return self._state.asleep

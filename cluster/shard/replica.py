@@ -366,7 +366,7 @@ class ShardReplica:
     @property
     def reads_await_confirmation(self) -> bool:
         """Whether reads are waiting for a heartbeat round to confirm leadership."""
-        return self.request_tracker.reads_await_confirmation
+        return self.raft.has_pending_reads
 
     @property
     def needs_step(self) -> bool:

@@ -243,11 +243,6 @@ class RequestTracker:
         return self.cold_storage is not None and bool(self.cold_storage.commands) and self._refusal() is None
 
     @property
-    def reads_await_confirmation(self) -> bool:
-        """Whether reads are waiting for a heartbeat round to confirm leadership."""
-        return self._reads.asked
-
-    @property
     def reads_wait(self) -> bool:
         """Whether a read is waiting for more entries to be applied."""
         return self._reads.waits

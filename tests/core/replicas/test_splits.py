@@ -14,6 +14,7 @@ from cluster.core.lanes import Lane
 from cluster.core.node_metadata import Held
 from cluster.errors import StorageDamaged
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ReplicaId, ShardId
+from cluster.raft.events import Read
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
 from cluster.shard.messages.ready import InviteItem, MetadataReply, RaftItem, SnapshotOpening
@@ -578,3 +579,14 @@ def test_no_replica_leaves_a_split_shard_before_the_new_one_is_safe(moves: str) 
     leader.crash()
     acking.boot()
     assert world.client(late.name).result(Kind.READ, LEAVES) == written
+
+
+def test_a_parent_quiesces_although_its_split_has_redirected_a_read() -> None:
+    """Raft still has that read, and cannot quiesce until heartbeats confirm it."""
+    world, _ = tallies(*KEYS, nodes=3, shards=1)
+    leader = world.leader(STAYS)
+    parent = leader.core.replicas[PARENT]
+    parent.handle(Read(context=10**9), world.now_ms, leader.core._turn)  # the request tracker does not know it
+    leader.core._turn.round_needed = False
+    split(world)
+    world.run_until(lambda: parent.raft.asleep, 10_000)
