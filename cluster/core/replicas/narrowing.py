@@ -26,7 +26,7 @@ from cluster.shardmap.map import Shard
 CONFIRM_ROUNDS = 2
 """The number of housekeeping rounds for which a replica awaits confirmations before it is copied aside."""
 
-STARTING_ROUNDS = 60
+STARTING_ROUNDS = 15
 """The additional rounds for which a split awaits a child that may be starting. It confirms only once it has its history."""
 
 RETRY_ROUNDS = 60
@@ -121,8 +121,14 @@ class Narrowing:
                 self._aside.copy_aside(reserve_of(record, replica, replica.raft.term, NARROWED))
 
     def _may_be_starting(self, replica: ShardReplica, end: int) -> bool:
-        """Whether a replica is at a split whose child is reachable, or is not in the map yet."""
-        return awaits_release(replica) and all(map(self._second_copies.has_majority, self._split_off(replica.id, end)))
+        """Whether a replica is at a split whose child is reachable, or is not in the map yet.
+
+        A child with one voter is not waited for. Its second replica may be destined for this node, which accepts it only after
+        the split.
+        """
+        children = self._split_off(replica.id, end)
+        may_confirm = all(len(each.replicas) > 1 and self._second_copies.has_majority(each) for each in children)
+        return awaits_release(replica) and may_confirm
 
     def _may_copy(self, replica: ShardReplica) -> bool:
         """Whether a replica can be copied aside now. It displaces only an earlier copy of itself that it supersedes."""

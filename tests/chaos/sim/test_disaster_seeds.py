@@ -40,6 +40,7 @@ FOUND = {
     7890991: "a cluster with five replicas was destroyed when only four spare machines were left",
     7891171: "an episode did not wait long enough for a timer on a slow clock",
     7892043: "a disaster destroyed the only copy of cold documents, which no operator can repair",
+    8410159: "a former learner waited for the second copy of a child, which was waiting to be placed on its node",
 }
 """The regression seeds, each with the bug that it found."""
 EPISODES = {
