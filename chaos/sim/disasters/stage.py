@@ -426,6 +426,7 @@ class Stage:
         # The seed decides how many entries a log retains, and how often it is truncated.
         while (await self.leader(shard)).core.replicas[shard].raft.snapshot.index <= stalled:
             await self.write(keys)
+        self.world.archives.has_gap = True  # `moot status` reports it, even if the operator is not looking yet
 
     async def housekeep(self) -> None:
         """Wait for the nodes' housekeeping, which truncates logs that exceed the archive's backlog limit and starts bases."""
