@@ -192,6 +192,8 @@ class DisasterOperator:
         self._machines.give_up_spares(lost)
         if not lost <= self._machines.destroyed:
             return False  # a node that is only down will restart
+        if not self._machines.places:
+            return False  # the survivors were lost since the last status
         world = self._world
         uses_archive = world.plan.uses_archive or self._lacks_copies
         opens = uses_archive and world.scenario.archive and world.stores.bucket is not self._refused_bucket
