@@ -109,6 +109,16 @@ class Compact(Struct, frozen=True):
     index: LogIndex
 
 
+class Committed(Struct, frozen=True):
+    """A reminder of an entry that this follower knew to be committed before it was reopened.
+
+    The leader repeats its commit index only if the follower's process restarts.
+    """
+
+    index: LogIndex
+    term: Term
+
+
 class SnapshotInstalled(Struct, frozen=True):
     """A report that the caller has installed a snapshot, in one atomic, durable write that also reset the stored log.
 
@@ -167,6 +177,7 @@ Event = (
     | PeerUnreachable
     | Persisted
     | Compact
+    | Committed
     | SnapshotInstalled
     | SnapshotFailed
     | Campaign

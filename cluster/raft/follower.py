@@ -14,7 +14,7 @@ from cluster.ids import LogIndex, ReplicaId
 from cluster.raft import roles
 from cluster.raft.configuration import entries_in
 from cluster.raft.effects import Role
-from cluster.raft.events import SnapshotInstalled
+from cluster.raft.events import Committed, SnapshotInstalled
 from cluster.raft.log import runs_after, size_of
 from cluster.raft.messages import AppendEntries, AppendEntriesReply, Message, Run, SnapshotMeta, SnapshotOffer
 from cluster.raft.state import State
@@ -106,6 +106,12 @@ def needs_snapshot(state: State, meta: SnapshotMeta) -> bool:
     trap 48), or if its term is ahead of this replica's, because the term must be durable first (trap 4).
     """
     return state.commit_index < meta.index and meta.term <= state.term and not state.log.matches(meta.index, meta.term)
+
+
+def on_committed(state: State, event: Committed, now_ms: float) -> None:
+    """Restore the commit index, unless that entry had not been written when the replica stopped."""
+    if event.index > state.commit_index and state.log.matches(event.index, event.term):
+        state.commit_to(event.index)
 
 
 def on_snapshot_installed(state: State, event: SnapshotInstalled, now_ms: float) -> None:

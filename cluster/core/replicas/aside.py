@@ -22,6 +22,7 @@ from cluster.core.node_metadata import Aside, Held, Phase
 from cluster.core.replicas.held import HeldReplicas
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId, Term
+from cluster.raft.events import Committed
 from cluster.shard.model.files import Files
 from cluster.shard.persistence.snapshot import erase_stored
 from cluster.shard.salvage import ReadSalvage, Salvage, Unsalvageable
@@ -77,10 +78,12 @@ class ReservesAside:
         shard = reserve.shard.shard
         replica = self._replicas[shard]
         self._faults[shard] = replica.health.damaged or replica.health.diverged
+        committed = Committed(replica.raft.commit_index, replica.raft.term_of(replica.raft.commit_index))
         replica.checkpoint(self._turn)
         self._held.stop(shard)
         self._held.open_again(shard)
         self._held.suspended.add(shard)
+        self._held.committed[shard] = committed
         self._salvages.pop(shard, None)
         self._begin(Aside(reserve, Phase.LEAVING))
 

@@ -17,6 +17,7 @@ from cluster.core.outbox import Outbox
 from cluster.core.snapshot.transfers import Transfers
 from cluster.ids import LogIndex, ReplicaId, ShardId, Term
 from cluster.placement.recovery_sources import skips_terms
+from cluster.raft.events import Committed
 from cluster.raft.messages import Configuration
 from cluster.shard.persistence.snapshot import erase_stored
 from cluster.shard.persistence.split_data import NO_HEIR, forget_staged
@@ -72,6 +73,8 @@ class HeldReplicas:
         """
         self.suspended: set[ShardId] = set()
         """The replicas in `reopening` that stay stopped while their data is copied aside."""
+        self.committed: dict[ShardId, Committed] = {}
+        """The last committed entry of each replica that was suspended, until it is reopened."""
         self._parents: dict[ShardId, set[ShardId]] = {}
         """For each child, the shards that have begun to hand over its history. They may have finished or stopped since."""
         for replica in self._replicas.values():

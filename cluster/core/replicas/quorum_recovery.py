@@ -470,12 +470,15 @@ class QuorumRecovery:
     def reopen(self, now_ms: float) -> None:
         """Reopen the stopped replicas whose changes have been emitted. Called at every heartbeat."""
         for shard in self._held.take_reopening():
+            committed = self._held.committed.pop(shard, None)
             try:
                 replica = self._held.open(self._held.records[shard], now_ms)
             except StorageDamaged as error:
                 self._lost_logs.failed_to_open(shard, error.message)
             else:
                 self._replicas[shard] = replica
+                if committed is not None:
+                    replica.handle(committed, now_ms, self._turn)
                 self._replica_changed(replica, now_ms)
 
 

@@ -95,6 +95,15 @@ def test_a_learner_soon_applies_an_ordinary_split_without_a_copy() -> None:
     assert CHILD not in learner.core.replicas
 
 
+def test_a_learner_of_an_idle_shard_applies_the_split_after_its_copy() -> None:
+    """The leader has sent the commit index once, and does not know that the replica was reopened."""
+    world, learner = with_learner()
+    ignore(learner, CopyReply, lambda _: True)
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: phase(learner) is Phase.ASIDE, 30_000)
+    world.run_until(lambda: is_narrowed(learner), 5_000)
+
+
 def test_a_halted_replica_needs_no_new_copy_for_the_entries_after_the_split() -> None:
     world, learner = with_learner()
     ignore(learner, CopyReply, lambda _: True)
