@@ -384,7 +384,7 @@ async def file_before_first_log(stage: Stage) -> None:
 
 async def _expire_file_in_covered_gap(stage: Stage) -> None:
     _flag_file_as_archived(stage)
-    run_retention_days_later(stage)
+    run_retention_days_later(stage, confirmed={SYSTEM_SHARD: 0, FIRST: 0})  # as if it had run before the store failed
     named = (await stage.leader(FIRST)).core.replicas[FIRST].applied
     while any(stage.world.nodes[name].core.replicas[FIRST].raft.snapshot.index < named for name in (N1, N2, N3)):
         await stage.cut_log(FIRST)
