@@ -406,9 +406,7 @@ def shard_id_block_reused(patch: Patch) -> None:
     patch.set(planner, "_next_block", next_block)
 
 
-@mutant(
-    "a node keeps routing to the child of a split that a recovery has lost", from_seed(DISASTERS, 7864675), checker="repairs"
-)
+@mutant("a node keeps routing to the child of a split that a recovery has lost", _in("route-to-lost-child"), checker="repairs")
 def lost_split_still_routed(patch: Patch) -> None:
     patch.set(Router, "reset", lambda router, shard_map: None)
 

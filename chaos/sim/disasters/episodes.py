@@ -743,6 +743,7 @@ _episode(archive=PROMPT, uses_archive=False)(split_episodes.erasure_in_abandoned
 _episode(nodes=5, archive=PROMPT)(split_episodes.erasure_shipped_by_child)
 _episode(nodes=5, archive=PROMPT)(split_episodes.parent_without_base)
 _episode(archive=PROMPT)(split_episodes.split_in_continued_log)
+_episode(quiet=True)(split_episodes.route_to_lost_child)
 _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_restored)
 _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_recovered)
 _episode(nodes=6, archive=PROMPT, quiet=True)(overlap_episodes.stale_range_of_unarchived_child)

@@ -174,6 +174,20 @@ async def base_of(stage: Stage, shard: ShardId) -> None:
     await until(lambda: any(is_end(path.partition("/")[2]) for path in objects))
 
 
+async def route_to_lost_child(stage: Stage) -> None:
+    """A survivor has missed a split, but a rejected request has told its router of the child. Its recovery undoes the split."""
+    await stage.elect(SYSTEM_SHARD, N2)
+    await stage.elect(PARENT, N2)
+    await stage.write()
+    stage.partition(N1)
+    await stage.split(PARENT, MIDDLE)
+    hint = stage.world.nodes[N2].core.replicas[PARENT].cache.last_split
+    stage.world.nodes[N1].ask(lambda core, now_ms: core.router.learn_split(hint))
+    stage.destroy(N2, N3)
+    await stage.recover()
+    await stage.write()
+
+
 def delete_bases(stage: Stage) -> None:
     """Delete all bases except those of the system shard."""
     objects = stage.world.stores.bucket.objects
