@@ -33,6 +33,7 @@ The owner has these obligations:
 9. Step `LivenessChanged` for quiesced replicas whenever the liveness that they rely on may have changed. Step `PeerUnreachable`
    when messages may have been lost, and `LeaderLost` only on evidence.
 10. Stop the group on `StorageDamaged`, which means that durable state contradicts Raft's guarantees.
+11. After reopening a follower in the same process, step `Committed`, because its leader does not repeat the commit index.
 """
 
 from __future__ import annotations

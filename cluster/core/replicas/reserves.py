@@ -20,7 +20,8 @@ A snapshot, or a split that creates no child here, can need such a copy too (`cl
 
 Invariant: a reserve is kept until the documents of its range and their command history have a second copy: either the voters
 confirm that for all of it (`cluster.core.replicas.second_copies`), or this node's new replica has everything up to the
-recovery. A shard that has only one voter by design needs no second copy.
+recovery. A shard that has only one voter by design needs no second copy. History is given up once all voters report that they
+cannot get it, because a reserve serves none.
 """
 
 from __future__ import annotations
