@@ -297,13 +297,16 @@ class Draft:
         return found
 
     def improvable(self, voters: tuple[NodeId, ...]) -> bool:
-        """Return whether moving one of these voters to another node would improve their co-location score."""
+        """Return whether moving one of these voters to another node would improve their co-location score.
+
+        A node that has not registered does not count, because it may turn out to be in the same zone or on the same host.
+        """
         now = self.crowding(voters)
         if now == NOT_CROWDED:
             return False
         found = self._improvable.get(voters)
         if found is None:
-            free = [node for node in self.targets if node not in voters]
+            free = [node for node in self.targets if node not in voters and self.view.nodes[node].registered]
             found = any(self.crowding(replaced(voters, leaving, node)) < now for leaving in voters for node in free)
             self._improvable[voters] = found
         return found

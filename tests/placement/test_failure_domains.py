@@ -31,6 +31,13 @@ def test_no_voter_is_removed_before_the_others_have_registered_their_labels() ->
     assert len(cluster.voters(0)) == 5
 
 
+@pytest.mark.parametrize(("registered", "voters"), [(False, "abc"), (True, "bcd")])
+def test_a_node_without_labels_separates_voters_only_once_it_has_registered(registered: bool, voters: str) -> None:
+    cluster = Executor(nodes("abc", zones="xxx") | {"d": node("d", registered=registered)}, {1: list("abc")})
+    cluster.settle()
+    assert sorted(cluster.voters(1)) == list(voters)
+
+
 @pytest.mark.slow
 @given(
     st.lists(st.integers(0, 4), min_size=3, max_size=len(NAMES)), st.integers(1, 4), st.sampled_from([1, 3, 5, 7]), st.data()

@@ -236,6 +236,7 @@ class ControllerRunner:
                     one.host_label,
                     one.node in full,
                     ahead_ms.get(one.node),
+                    registered=bool(one.directory),
                 )
         return views
 
