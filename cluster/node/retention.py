@@ -76,12 +76,15 @@ async def delete_outdated(
         while True:
             pause_s = LOOK_EVERY_S
             if leads() and (thread is None or not thread.is_alive()):
-                if (history := await known()).lines:
-                    arguments, pause_s = (store, cluster, days, history, stopped), EVERY_S
+                try:
+                    if not (history := await known()).lines:
+                        raise Unavailable("not every shard's leader has confirmed its part of the archive (see moot status)")
+                    arguments = (store, cluster, days, history, stopped)
                     thread = threading.Thread(target=_delete, args=arguments, name="retention", daemon=True)
                     thread.start()
-                else:
-                    _warn(Unavailable("not every shard's leader has confirmed its part of the archive (see moot status)"))
+                    pause_s = EVERY_S
+                except Exception as error:  # retention can wait, so its failure must not stop the node
+                    _warn(error)
             await asyncio.sleep(pause_s)
     finally:
         stopped.set()

@@ -360,11 +360,15 @@ async def test_only_the_leader_of_the_system_shard_deletes_and_only_once_all_lea
         return len(asked) >= 3
 
     async def known() -> KnownHistory:
-        return KNOWN if len(asked) > 3 else KNOWN._replace(lines={})
+        if len(asked) == 3:
+            raise KeyError("a malformed status")
+        return KNOWN if len(asked) > 4 else KNOWN._replace(lines={})
 
     task = asyncio.create_task(delete_outdated(folder, CLUSTER, 14, leads, known))
+    task.add_done_callback(lambda _: ran.set())
     await ran.wait()
-    assert len(asked) == 4
+    assert len(asked) == 5
+    assert "a malformed status" in caplog.text
     assert caplog.text.count("not every shard's leader has confirmed") == 1
     task.cancel()
 
