@@ -5,8 +5,10 @@ Invariant: a corrupt value stays corrupt. Every other value gets a new checksum 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Generator, Iterator
 from contextlib import suppress
+from functools import partial
 
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId
@@ -96,10 +98,12 @@ def _slices(engine: Engine, shard: ShardId, family: Family, start: bytes, end: b
 def _entries_within(engine: Engine, shard: ShardId, start: bytes, end: bytes) -> Iterator[Pairs]:
     """Yield the readable log entries in a range. Each is sought by its index, so an unreadable block hides no others."""
     log, _ = ShardLog.open_damaged(engine, shard)
-    for index in range(log.first_index, log.last_index + 1):
-        if start <= (key := keys.log_entry(shard, index)) < end:
-            with suppress(StorageDamaged):
-                yield list(engine.scan(Family.LOG, key, key + b"\0", limit=1))
+    indexes, key_of = range(log.first_index, log.last_index + 1), partial(keys.log_entry, shard)
+    for key in map(key_of, indexes[bisect_left(indexes, start, key=key_of) : bisect_left(indexes, end, key=key_of)]):
+        try:
+            yield list(engine.scan(Family.LOG, key, key + b"\0", limit=1))
+        except StorageDamaged:
+            yield []  # lets the caller end its turn within a long damaged range
 
 
 def _ends_intact(engine: Engine, prefix: bytes) -> bool:
