@@ -239,7 +239,7 @@ def late_survivor_not_compared(patch: Patch) -> None:
 
 @mutant("a log cut off at its fork outranks a child", _in("corrupt-cession-hides-archived-child"), checker="losses")
 def hidden_cession_overlooked(patch: Patch) -> None:
-    patch.set(surveys.SurvivingReplica, "with_hidden_cessions", lambda replica, later_starts: replica)
+    patch.set(surveys.SurvivingReplica, "with_hidden_cessions", lambda replica, starts, start: replica)
 
 
 @mutant("a plan omits an ancestor's archived log", _in("baseless-log-ahead-of-unapplied-cession"), checker="losses")

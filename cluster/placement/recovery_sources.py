@@ -157,7 +157,7 @@ class Sources:
             if replica.shard == SYSTEM_SHARD or not replica.detached:
                 return replica
             start = self.starts.get(replica.shard, 0)
-            found = replica.with_hidden_cessions(bounds[bisect_right(bounds, start) :])
+            found = replica.with_hidden_cessions(bounds, start)
             if found is not replica:
                 self.doubted.append(StoredCopy(survey.node, start, replica))
             return found

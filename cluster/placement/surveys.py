@@ -193,19 +193,22 @@ class SurvivingReplica:
         """Whether `line` is only a lower bound, because the evidence of a later timeline may be unreadable."""
         return self.stopped and self.is_corrupt
 
-    def with_hidden_cessions(self, later_starts: Sequence[int]) -> SurvivingReplica:
+    def with_hidden_cessions(self, starts: Sequence[int], start: int) -> SurvivingReplica:
         """Return this replica with a presumed cession if its log may have been cut off before it, or else unchanged.
 
         A recovery logs its cessions right after its fork, at most one for each later shard. Only a log that is intact beyond
         those entries proves that its timeline has the ranges of these shards. The earlier timeline is unknown, so it is 0.
 
-        later_starts: the first hashes of all known shards that start after this replica, in ascending order.
+        starts: the first hashes of all known shards, in ascending order.
+        start: the first hash of this replica.
         """
+        following = bisect_right(starts, start)
+        later = len(starts) - following
         # Neither a revived replica nor a reserve that is copied from it reports that its log was cut off.
-        is_doubtful = self.detached and not self.loaded and self.last_index - self.recovered < len(later_starts)
-        if not (self.recovered and is_doubtful and later_starts and later_starts[0] < self.end):
+        is_doubtful = self.detached and not self.loaded and self.last_index - self.recovered < later
+        if not (self.recovered and is_doubtful and later and starts[following] < self.end):
             return self
-        return replace(self, splits=(*self.splits, LoggedSplit(later_starts[0], LogIndex(self.recovered - 1), 0)))
+        return replace(self, splits=(*self.splits, LoggedSplit(starts[following], LogIndex(self.recovered - 1), 0)))
 
     def has_more_than(self, other: Extent) -> bool:
         """Return whether its log or checkpoints may include a committed entry that another copy does not have."""
