@@ -101,14 +101,15 @@ class FileReconciler:
             self._files.doubtful |= dict.fromkeys([*self._files.lacking, *self._files.away])  # or they are fetched endlessly
         if self._files.store.has_orphans and not self._looks:
             self._looks.append(self._erase_orphans())
-        if self._looks:
-            self._postpone_if_unsettled()
         if self._files.size_lost and not self._files.unread:
             self._files.size_lost, self._files.unread = False, dict.fromkeys(self._replicas)
         while self._files.unread:  # this must finish before anything is deleted
             self._read_names()
             if expired():
                 return
+        if self._looks:
+            self._postpone_if_unsettled()
+            expired = self._slice()  # the check visits every replica, and must not leave the scan one step per turn
         while self._looks:
             for _ in self._looks[0]:
                 if expired():

@@ -77,6 +77,8 @@ class HeldReplicas:
         """The last committed entry of each replica that was suspended, until it is reopened."""
         self._parents: dict[ShardId, set[ShardId]] = {}
         """For each child, the shards that have begun to hand over its history. They may have finished or stopped since."""
+        self._closed: set[ShardId] = set()
+        """The shards whose replicas were recorded or stopped and are not running. They may have been opened or erased since."""
         for replica in self._replicas.values():
             self.note_handover(replica)
         for shard, record in records.items():
@@ -96,6 +98,8 @@ class HeldReplicas:
                 index[shard] = record
             else:
                 index.pop(shard, None)
+        if record.replica and shard not in self._replicas:
+            self._closed.add(shard)
 
     @property
     def reserved(self) -> list[Shard]:
@@ -114,11 +118,8 @@ class HeldReplicas:
 
     def has_unsettled(self) -> bool:
         """Whether this disk may hold documents or entries that the checkpoints of the running replicas do not reflect."""
-        if self.lost or self.reserves or self.aside:
-            return True
-        if any(record.replica and shard not in self._replicas for shard, record in self.records.items()):
-            return True
-        return any(map(is_unsettled, self._replicas.values()))
+        self._closed = {shard for shard in self._closed if shard not in self._replicas and self.records[shard].replica}
+        return bool(self.lost or self.reserves or self.aside or self._closed) or any(map(is_unsettled, self._replicas.values()))
 
     def split_will_create(self, shard: Shard) -> bool:
         """Whether a local replica of another shard still owns the start of this shard's range.
@@ -149,6 +150,7 @@ class HeldReplicas:
     def stop(self, shard: ShardId) -> None:
         """Stop a replica. Its data stays on disk."""
         replica = self._replicas.pop(shard)
+        self._closed.add(shard)
         replica.members.release()
         replica.stop(self._turn)
         self.unnamed.pop(shard, None)

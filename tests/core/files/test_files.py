@@ -457,6 +457,25 @@ def test_a_node_with_many_replicas_looks_at_one_after_the_other() -> None:
     assert not any(has(node, sent["hash"]) for node in world.nodes.values())
 
 
+def test_a_scan_takes_one_turn_although_the_check_of_all_replicas_takes_a_whole_slice() -> None:
+    world, _, sent = with_upload()
+    node = world.nodes[NodeId("n1")]
+    files, reconciler = node.core.files, node.core._files.reconciler
+    world.run_until(lambda: has(node, sent["hash"]))
+    checks = []
+
+    def start_slice():
+        before = len(checks)
+        return lambda: len(checks) > before
+
+    reconciler._slice, reconciler._has_unsettled = start_slice, lambda: bool(checks.append(True))
+    files.held.clear()
+    files.unread = dict.fromkeys(node.core.replicas)
+    reconciler._looks.append(reconciler._look_at([sent["hash"]]))
+    world.run_until(lambda: not has(node, sent["hash"]))
+    assert len(checks) == 1
+
+
 def test_a_file_that_gets_a_name_while_it_is_looked_for_stays() -> None:
     world, _, sent = with_upload()
     node = world.nodes[NodeId("n1")]
