@@ -299,14 +299,14 @@ class Draft:
     def improvable(self, voters: tuple[NodeId, ...]) -> bool:
         """Return whether moving one of these voters to another node would improve their co-location score.
 
-        A node that has not registered does not count, because it may turn out to be in the same zone or on the same host.
+        A node whose labels are unknown does not count, because it may turn out to be in the same zone or on the same host.
         """
         now = self.crowding(voters)
         if now == NOT_CROWDED:
             return False
         found = self._improvable.get(voters)
         if found is None:
-            free = [node for node in self.targets if node not in voters and self.view.nodes[node].registered]
+            free = [node for node in self.targets if node not in voters and self.view.nodes[node].labels_known]
             found = any(self.crowding(replaced(voters, leaving, node)) < now for leaving in voters for node in free)
             self._improvable[voters] = found
         return found

@@ -46,7 +46,7 @@ class NodeView:
     zone, host: its labels, or empty.
     full: whether its disk is too full to accept commands.
     clock_ahead_ms: how far its clock is ahead of the controller's clock. None if the offset is unknown, or if all clocks agree.
-    registered: whether its labels are known. The nodes of a new cluster are members before they register.
+    labels_known: false for a node of a new cluster that was listed without a zone and has not registered yet.
     """
 
     node: NodeId
@@ -57,7 +57,7 @@ class NodeView:
     host: str = ""
     full: bool = False
     clock_ahead_ms: float | None = None
-    registered: bool = True
+    labels_known: bool = True
 
     @property
     def clock_differs(self) -> bool | None:

@@ -33,7 +33,7 @@ def test_no_voter_is_removed_before_the_others_have_registered_their_labels() ->
 
 @pytest.mark.parametrize(("registered", "voters"), [(False, "abc"), (True, "bcd")])
 def test_a_node_without_labels_separates_voters_only_once_it_has_registered(registered: bool, voters: str) -> None:
-    cluster = Executor(nodes("abc", zones="xxx") | {"d": node("d", registered=registered)}, {1: list("abc")})
+    cluster = Executor(nodes("abc", zones="xxx") | {"d": node("d", labels_known=registered)}, {1: list("abc")})
     cluster.settle()
     assert sorted(cluster.voters(1)) == list(voters)
 

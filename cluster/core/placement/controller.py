@@ -236,7 +236,7 @@ class ControllerRunner:
                     one.host_label,
                     one.node in full,
                     ahead_ms.get(one.node),
-                    registered=bool(one.directory),
+                    labels_known=bool(one.directory or one.zone),
                 )
         return views
 
