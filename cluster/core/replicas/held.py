@@ -78,7 +78,7 @@ class HeldReplicas:
         self._parents: dict[ShardId, set[ShardId]] = {}
         """For each child, the shards that have begun to hand over its history. They may have finished or stopped since."""
         self._closed: set[ShardId] = set()
-        """The shards whose replicas were recorded or stopped and are not running. They may have been opened or erased since."""
+        """A superset of the shards whose recorded replica is not running. `has_unsettled` prunes it."""
         for replica in self._replicas.values():
             self.note_handover(replica)
         for shard, record in records.items():
