@@ -190,8 +190,10 @@ def test_a_generated_client_converts_values(client: Client) -> None:
 
 
 BEGIN = """
-import atexit, os, signal, sys, threading
+import atexit, logging, os, signal, sys, threading
 from cluster.sync import ForkedProcess, connect
+# In development mode, asyncio reports every callback that takes 0.1 s, which depends on the machine's load.
+logging.getLogger("asyncio").addFilter(lambda record: record.msg != "Executing %s took %.3f seconds")
 client = connect(sys.argv[1], principal="alice@acme")
 document = client.document("text", "a")
 """
