@@ -185,13 +185,7 @@ SMALL_CROWDS_AND_CREDIT = Reach(
     "small crowds, much credit",
     lambda scenario: SMALL_CROWDS.reaches(scenario) and scenario.limits.watch_credit_bytes >= own_writes.CREDIT_BYTES_MIN,
 )
-BREAKS_AND_CREDIT = Reach(
-    "broken connections, much credit",
-    lambda scenario: (
-        scenario.limits.watch_credit_bytes >= own_writes.CREDIT_BYTES_MIN
-        and any(isinstance(fault, faults.Break) for fault in scenario.faults)
-    ),
-)
+BROKEN_LANES = Reach("broken lanes", lambda scenario: scenario.broken_lanes)
 OLDER_CODE = Reach("code of release 0.2", lambda scenario: scenario.newest_code_ms is not None)
 UPLOADS = Reach("uploads", lambda scenario: scenario.uploads)
 ARCHIVED_UPLOADS = Reach("uploads, archives", lambda scenario: scenario.uploads and scenario.archive is not None)

@@ -8,7 +8,7 @@ from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import (
-    BREAKS_AND_CREDIT,
+    BROKEN_LANES,
     COUNTED_WORK,
     CROWDS,
     GATEWAY_PARTITION,
@@ -321,7 +321,7 @@ def refused_arguments_kept(patch: Patch) -> None:
     patch.set(Watch, "restore", lambda watch, change: None)
 
 
-@mutant("a gateway hears that its watches were closed only when all lanes to it are connected again", BREAKS_AND_CREDIT)
+@mutant("a gateway hears that its watches were closed only when all lanes to it are connected again", BROKEN_LANES)
 def answers_pass_a_broken_lane(patch: Patch) -> None:
     def on_disconnected(core: NodeCore, node: NodeId, refused: bool, now_ms: float) -> None:
         original(core, node, refused, now_ms)

@@ -37,6 +37,7 @@ Faults:
     faulty_leader.py        a leader that stays faulty after everything else is healed
     filled_disks.py         a leader that crashes while all disks are full
     gateway_partition.py    a lasting partition between a gateway and a leader
+    broken_lanes.py         outages of single lanes between a leader and a gateway
     gathering.py            rebalancing of clients that are all connected to one gateway
     steering.py             redirection of pages to the leader of their room
     power_cuts.py           power failures on a single-node cluster

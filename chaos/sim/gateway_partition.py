@@ -50,7 +50,7 @@ def partition_gateway(world: World) -> None:
 
     Raises Violation if a client is not served in time. Does nothing if a node is missing, because a quorum may then need both.
     """
-    pair = _pair(world)
+    pair = leader_and_gateway(world)
     if pair is None or world.operator.unfinished():
         return
     leader, gateway = pair
@@ -89,7 +89,7 @@ def partition_gateway(world: World) -> None:
     world.run_until(world.now_ms + ARRIVES_MS)
 
 
-def _pair(world: World) -> tuple[SimulatedNode, SimulatedNode] | None:
+def leader_and_gateway(world: World) -> tuple[SimulatedNode, SimulatedNode] | None:
     """The leader of the document's shard, and another node. None if a node is missing."""
     nodes = world.running()
     if len(nodes) < len(world.nodes) or any(node.lost for node in nodes):

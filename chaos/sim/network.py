@@ -228,13 +228,20 @@ class Network:
     def break_some(self, link: Connection) -> None:
         """Break a connection, or only one of its lanes. The sender gets the same notification in both cases."""
         lane = link.source.choice((None, None, *Lane))
-        if lane is None or not link.up or link.broken is not None:
+        if lane is None:
+            self.break_off(link)
+        else:
+            self.break_lane(link, lane)
+
+    def break_lane(self, link: Connection, lane: Lane, outage_ms: float | None = None) -> None:
+        """Break one lane, by default for as long as a dial takes. If a lane is already down, the whole connection breaks."""
+        if not link.up or link.broken is not None:
             self.break_off(link)
             return
         link.broken = lane
         link.due[lane].clear()
         self._nodes[link.sender].on_disconnected(link.receiver, False)
-        self._clock.after(link.source.uniform(*DIAL_MS), "call", self._dial_lane, link, link.life)
+        self._clock.after(outage_ms or link.source.uniform(*DIAL_MS), "call", self._dial_lane, link, link.life)
 
     def _dial_lane(self, link: Connection, life: int) -> None:
         """Connect the broken lane again. If that fails, the others break too."""

@@ -42,6 +42,7 @@ from chaos.checkers.violation import Violation
 from chaos.sim import counted_work, overload, random_documents, remains, transfers, uploading
 from chaos.sim.aimed.world import RARE_SCANS, AimedWorld
 from chaos.sim.bounds import bounded
+from chaos.sim.broken_lanes import break_lanes
 from chaos.sim.buggify import end_late_alarms
 from chaos.sim.connection_flood import flood_connections
 from chaos.sim.disasters import traffic
@@ -281,6 +282,9 @@ def _run_phases(world: World) -> float:
         _converge(world)
     if scenario.work_counted:
         counted_work.count_work(world)
+        _converge(world)
+    if scenario.broken_lanes:
+        break_lanes(world)
         _converge(world)
     if scenario.authored is None:  # an author's document may have a recurring alarm
         await_quiescence(world)

@@ -14,10 +14,12 @@ import random
 from dataclasses import dataclass, replace
 from typing import TypeGuard
 
+from chaos.checkers.own_writes import CREDIT_BYTES_MIN
 from chaos.sim import greed, uploading
 from chaos.sim.aimed.plan import AimedPlan
 from chaos.sim.authored import AuthoredPlan
 from chaos.sim.bounds import PACED, PACED_SHARE, Bound, draw_bounds
+from chaos.sim.broken_lanes import BROKEN_LANES
 from chaos.sim.connection_flood import FLOODED
 from chaos.sim.counted_work import COUNTED
 from chaos.sim.crowds import CrowdPlan, CrowdWork, draw_crowd
@@ -218,6 +220,7 @@ class Scenario:
     power_cut: whether a separate single-node cluster loses power.
     flooded: whether a connection flood exhausts a node's file descriptors after convergence.
     work_counted: whether the work that requests cause is counted after convergence.
+    broken_lanes: whether single lanes from a leader to a gateway break after convergence.
     splits_ms: when shards are split.
     crowd: thousands of viewers of one document.
     archive: the archive's configuration and the faults of its object store.
@@ -261,6 +264,7 @@ class Scenario:
     work_counted: bool = False
     transfers: bool = False
     flooded: bool = False
+    broken_lanes: bool = False
     power_cut: bool = False
     bounds: tuple[Bound, ...] = ()
     rollouts: tuple[Rollout, ...] = ()
@@ -384,6 +388,8 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
     scenario = replace(scenario, power_cut=streams.named("power cuts/whether").random() < CUT_OFF)
     scenario = replace(scenario, flooded=streams.named("connection flood/whether").random() < FLOODED)
     scenario = replace(scenario, work_counted=streams.named("counted work/whether").random() < COUNTED)
+    if scenario.limits.watch_credit_bytes >= CREDIT_BYTES_MIN:
+        scenario = replace(scenario, broken_lanes=streams.named("broken lanes/whether").random() < BROKEN_LANES)
     if not scenario.power_cut:  # time does not advance on that node, so deferred work would never run
         scenario = replace(scenario, bounds=draw_bounds(streams))
     if theme is not Theme.LEASES and scenario.newest_code_ms is None:  # code of release 0.2 has no flows

@@ -40,6 +40,7 @@ SEEDS = {
     "cluster_time_follows_clocks_back": 83,
     "worker_forgets_its_delivery": 10,
     "not_created_on_first_use": 15,
+    "answers_pass_a_broken_lane": 4,
 }
 
 

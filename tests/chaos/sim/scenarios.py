@@ -22,4 +22,5 @@ def trimmed(scenario: Scenario, *, every: int = 1) -> Scenario:
         power_cut=False,
         flooded=False,
         work_counted=False,
+        broken_lanes=False,
     )
