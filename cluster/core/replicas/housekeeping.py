@@ -100,6 +100,8 @@ class Housekeeping:
                 if not replica.health.failed and not self._look_after(replica, now_ms, expired):
                     return
             del untidy[shard]
+            if not untidy:
+                untidy.clear()  # frees the hash table, which deletions never shrink
             if self._placement.look_at(replica, now_ms) or replica.needs_housekeeping:
                 context.schedule.moved[shard] = None
             context.replica_changed(replica, now_ms)
