@@ -54,7 +54,10 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "leaks": ("noninterference",),
     "passing": ("passing", "liveness"),
     "connections": ("connections", "liveness"),
-    "upgrades": (*_STATE, "upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "liveness"),
+    "upgrades": (
+        *_STATE,
+        *("upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "equal views", "liveness"),
+    ),
     "by_hand": (*_STATE, "by hand", "thaws", "erasures", "purges", "alarms", "watches", "liveness"),
     "endings": ("endings",),
     "waiting": ("alarms", "asks", "time", "local time", "equal replicas", "divergence", "liveness"),

@@ -10,8 +10,10 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import OLDER_CODE, REMADE, ROLLOUTS, UPGRADES
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.runtime import UPGRADE_CHANNEL, Outcome
+from cluster.errors import StorageDamaged
 from cluster.session.operations import Kind, Operation
 from cluster.session.table import SessionTable
+from cluster.shard.apply import applier as applier_module
 from cluster.shard.apply import upgrades
 from cluster.shard.apply.applier import Applier
 from cluster.shard.apply.run import Run
@@ -120,8 +122,10 @@ def repeats_across_upgrades_compared(patch: Patch) -> None:
     patch.set(upgrades, "spelt_otherwise", lambda live, command, stored: False)
 
 
-@mutant("an entry begins to run before all code that it names is compiled, and begins again when it is")
+@mutant("an entry starts to run before all code that it names is compiled, and restarts later without a rollback")
 def entry_begins_without_its_code(patch: Patch) -> None:
+    patch.set(applier_module, "CodeMissing", StorageDamaged)  # the rollback alone would prevent any harm
+
     def shares(applier: Applier, commands: list[LogCommand]) -> Any:
         return original(applier, [msgspec.structs.replace(command, kind=CommandKind.SEND) for command in commands])
 

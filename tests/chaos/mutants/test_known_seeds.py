@@ -41,6 +41,7 @@ SEEDS = {
     "worker_forgets_its_delivery": 10,
     "not_created_on_first_use": 15,
     "answers_pass_a_broken_lane": 4,
+    "entry_begins_without_its_code": 2,
 }
 
 
