@@ -54,10 +54,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "leaks": ("noninterference",),
     "passing": ("passing", "liveness"),
     "connections": ("connections", "liveness"),
-    "upgrades": (
-        *_STATE,
-        *("upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "equal views", "liveness"),
-    ),
+    "upgrades": (*_STATE, "upgrades", "rollouts", "newest_code", "compiled_code", "answers", "watches", "liveness"),
     "by_hand": (*_STATE, "by hand", "thaws", "erasures", "purges", "alarms", "watches", "liveness"),
     "endings": ("endings",),
     "waiting": ("alarms", "asks", "time", "local time", "equal replicas", "divergence", "liveness"),
