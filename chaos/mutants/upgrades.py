@@ -124,7 +124,8 @@ def repeats_across_upgrades_compared(patch: Patch) -> None:
 
 @mutant("an entry starts to run before all code that it names is compiled, and restarts later without a rollback")
 def entry_begins_without_its_code(patch: Patch) -> None:
-    patch.set(applier_module, "CodeMissing", StorageDamaged)  # the rollback alone would prevent any harm
+    # `Applier.apply` no longer catches CodeMissing, so it skips the rollback that would prevent any harm.
+    patch.set(applier_module, "CodeMissing", StorageDamaged)
 
     def shares(applier: Applier, commands: list[LogCommand]) -> Any:
         return original(applier, [msgspec.structs.replace(command, kind=CommandKind.SEND) for command in commands])
