@@ -27,6 +27,8 @@ LOGGED_EVERY_MS = 10_000.0
 """The minimum interval between log lines. Each line reports how many slow turns were suppressed since the previous one."""
 _WORK = tuple(f"{PACKAGE}.{folder}." for folder in ("shard", "core", "storage", "node"))
 """The packages whose functions identify the node's activity. `cluster.documents` is excluded because all of them call it."""
+_GUARD = f"{PACKAGE}.node.guard"
+"""Excluded, because its signal handler is the first code to run after a long native call, and would be blamed for it."""
 _log = logging.getLogger(__name__)
 
 
@@ -76,7 +78,8 @@ def doing(frame: FrameType | None) -> str:
     """Describe a thread's activity by its innermost function in `_WORK` and the document that it is working on."""
     function = ""
     for each in _frames(frame):
-        if each.f_globals.get("__name__", "").startswith(_WORK):
+        module = each.f_globals.get("__name__", "")
+        if module.startswith(_WORK) and module != _GUARD:
             function = function or each.f_code.co_qualname
             document = _document(each)
             if document is not None:

@@ -7,6 +7,7 @@ import threading
 
 import pytest
 
+from cluster.node.guard import Guard
 from cluster.node.long_turns import LongTurns, doing
 from cluster.session.operations import Kind
 from tests.core.world import World
@@ -28,6 +29,12 @@ def test_the_function_and_the_document_are_named_but_no_value() -> None:
     world.run(1_000)
     assert seen
     assert all(each.startswith("CommandRunner.") and each.endswith(" of tally/one") for each in seen)
+
+
+def test_the_guard_is_not_blamed_for_the_work_that_it_interrupts() -> None:
+    seen: list[str] = []
+    Guard(1_000, 1 << 30, 10_000, cpu_s=lambda: seen.append(doing(sys._getframe())) or 0.0).look(None)
+    assert set(seen) == {"work outside of Moot"}
 
 
 def test_a_long_turn_is_logged_once_and_later_ones_are_counted(caplog: pytest.LogCaptureFixture) -> None:
