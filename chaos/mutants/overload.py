@@ -6,6 +6,7 @@ from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import COUNTED_WORK, FLOODS, OVERLOADS, PATIENT_CLIENTS
 from cluster.gateway.session import Session
 from cluster.http2 import spare_files
+from cluster.shard import request_tracker
 from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.proposals.admission import Admission, Arrived, Refused
 from cluster.shard.proposals.batcher import Batcher
@@ -26,6 +27,11 @@ def expensive_commands_bypass_the_queue(patch: Patch) -> None:
 @mutant("a leader refuses nothing, however long it would wait", OVERLOADS)
 def nothing_refused_early(patch: Patch) -> None:
     patch.set(Admission, "refuse", lambda admission, now_ms: [])
+
+
+@mutant("a leader keeps proposing small batches, however far its apply lags", OVERLOADS)
+def apply_backlog_unbounded(patch: Patch) -> None:
+    patch.set(request_tracker, "UNAPPLIED_MAX", 1 << 30)
 
 
 @mutant("what a leader refuses stays in its queue", OVERLOADS)

@@ -127,6 +127,7 @@ BOUNDS: Final = (
     Bound("session.client", "DEADLINES_SLACK", 1),
     Bound("shard.divergence", "DOCUMENTS_COMPARED_MAX", 2, ("core.inbox",)),
     Bound("shard.request_tracker", "FEW", 1),
+    Bound("shard.request_tracker", "UNAPPLIED_MAX", 1),
     Bound("shard.persistence.cache", "LOADED_BYTES_AT_ONCE", 1),
     Bound("shard.persistence.cache", "SAVED_AT_ONCE", 1),
     Bound("shard.persistence.cache", "SAVED_BYTES_AT_ONCE", 1),

@@ -5,13 +5,15 @@ sent before it blocks, so a command does not wait for its own entry here. Most u
 alone sends the leader's full capacity, and one light user sends cheap messages.
 
 The leader must stay busy, bound every request's latency, and never run a command that it has rejected. After a pause, many
-users send cheap messages, none of which may be rejected.
+users send cheap messages, none of which may be rejected. Finally, the leader stops applying while single messages arrive,
+as on a node with many busy shards. It must stop proposing them.
 """
 
 from __future__ import annotations
 
 from functools import partial
 from typing import TYPE_CHECKING, Final
+from unittest.mock import patch
 
 import msgspec
 
@@ -21,10 +23,12 @@ from chaos.sim.gateway import Stream, UnaryStream
 from cluster.errors import DocumentExists, Overloaded
 from cluster.session.client_events import Frame
 from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.shard.request_tracker import UNAPPLIED_MAX
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
     from cluster.shard.model.entries import LogCommand
+    from cluster.shard.replica import ShardReplica
 
 OVERLOADED: Final = 0.1
 """Share of seeds with this phase."""
@@ -51,6 +55,9 @@ WORKS: Final = 0.6
 PAUSE_MS: Final = 3_000.0
 AFTERWARDS: Final = 300
 """The number of users that send cheap messages after the pause."""
+STALL_MS: Final = 150
+TRICKLE_MS: Final = 5
+"""How long the leader applies nothing, and the interval between messages during that time."""
 
 
 class Overload:
@@ -87,7 +94,7 @@ class Overload:
         return CHEAP_MS + WORK_MS * asked["steps"] / STEPS
 
     def come(self) -> None:
-        """Run the phase: first the overload, then the burst of cheap messages. Raises Violation."""
+        """Run the phase: the overload, the burst of cheap messages, and the stalled apply. Raises Violation."""
         world = self._world
         self._create()
         nodes = list(world.running())
@@ -118,6 +125,7 @@ class Overload:
             raise Violation(
                 "overload", f"{len(self._refused) - before} of {AFTERWARDS} cheap commands are refused after a pause"
             )
+        self._stall_apply()
         if self._refused & self._ran:
             raise Violation("overload", "a command has run, and its client was told that the leader had no room for it")
         self._goes_on = False
@@ -125,6 +133,29 @@ class Overload:
             stream.close()
         for node in nodes:
             node.entry_cost_ms = world.scenario.limits.entry_cost_ms
+
+    def _stall_apply(self) -> None:
+        """Check that a leader proposes no messages while its apply lags, and responds to all of them afterwards."""
+        world = self._world
+        for node in list(world.running()):
+            replica = node.core.replicas.get(node.core.router.shard_of(SPACE, KEY))
+            if replica is not None and replica.serves:
+                for after_ms in range(0, STALL_MS, TRICKLE_MS):
+                    self._later(world.now_ms + after_ms, "small@sim", 0)
+                with patch.object(node.core, "_apply_waiting", lambda now_ms: None):
+                    self._check_backlog(replica, world.now_ms + STALL_MS)
+                self._answered()
+
+    def _check_backlog(self, leader: ShardReplica, ends_ms: float) -> None:
+        def proposed() -> int:
+            entries = leader.request_tracker._proposals._waiting
+            return sum(command.space == SPACE for entry in entries for command in entry.commands)
+
+        self._world.run_until(ends_ms, lambda: leader.raft.commit_index - leader.applied >= UNAPPLIED_MAX, 1.0)
+        before = proposed()
+        self._world.run_until(ends_ms)
+        if (more := proposed() - before) > 0:
+            raise Violation("overload", f"a leader with {UNAPPLIED_MAX} unapplied entries proposes {more} more messages")
 
     def _check_shares(self, worked: float, learnt_ms: float) -> None:
         """Check utilization and latency. worked: the leader's utilization. learnt_ms: when it knows each sender's cost."""

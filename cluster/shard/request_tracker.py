@@ -65,6 +65,12 @@ CONSISTENCIES = frozenset(Consistency)
 
 FEW = 8
 """Up to this many commands are proposed without admission control, unless recent commands were slow."""
+UNAPPLIED_MAX = 4
+"""A leader stops proposing commands while this many committed entries wait to be applied.
+
+A node with many busy shards commits faster than it applies. The backlog must form before the log, where commands can still be
+batched or rejected.
+"""
 QUICK_MS = 5.0
 """An entry with few commands that is applied within this time is not charged to any sender's fair share."""
 
@@ -278,9 +284,11 @@ class RequestTracker:
 
     @property
     def _entries_in_flight(self) -> bool:
-        """Whether new commands must wait, because proposed entries are uncommitted, or a split or offload is unapplied."""
+        """Whether new commands must wait: entries are uncommitted, apply lags, or a split or offload is unapplied."""
         replica = self._replica
-        if replica.applied < self._moved_at and self._refusal() is None:
+        # A blocked apply does not count, because it may be waiting for a later entry.
+        lags = replica.raft.commit_index - replica.applied >= UNAPPLIED_MAX and replica.apply_waits
+        if (lags or replica.applied < self._moved_at) and self._refusal() is None:
             return True
         uncommitted = replica.raft.commit_index < replica.raft.last_index
         # A leader whose Raft has stopped never learns of a commit, so it must reject commands instead of queueing them.

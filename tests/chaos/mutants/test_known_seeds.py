@@ -42,6 +42,7 @@ SEEDS = {
     "not_created_on_first_use": 15,
     "answers_pass_a_broken_lane": 4,
     "entry_begins_without_its_code": 2,
+    "apply_backlog_unbounded": 20,
 }
 
 
