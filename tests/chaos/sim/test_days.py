@@ -58,7 +58,6 @@ def test_a_seed_with_a_story_is_the_same_run_every_time(rolled: Outcome) -> None
 
 
 @pytest.mark.extended
-@pytest.mark.extended
 def test_the_results_of_stories_have_stable_keys(rolled: Outcome, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(days_batch, "run", lambda scenario: rolled)
     runs: list[None] = []
