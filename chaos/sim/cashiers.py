@@ -124,11 +124,6 @@ class Cashiers(Observer):
         busy = any(process.working is not None and process.working.busy for process in self._all if not process.killed)
         return ["a cashier is busy"] if busy else []
 
-    def end(self) -> None:
-        """Cancel the tasks of all processes."""
-        for process in self._all:
-            process.loop.end_now()
-
 
 class _Process:
     """A simulated worker process that runs the real worker runtime (`Working`) on a simulated event loop."""
@@ -137,7 +132,7 @@ class _Process:
         self._cashiers = cashiers
         self._world = world = cashiers.world
         self._source = cashiers.source
-        self.loop = SimulatedLoop(world)
+        self.loop = world.new_loop()
         self._taken: set[str] = set()
         self._receipts: dict[str, object] = {}
         cashiers.provider.receipts.append(self._receipts)
@@ -333,7 +328,7 @@ class _WorkStream(Stream):
         super().__init__(world, node, PRINCIPAL, source, on_events, lambda _: came(None))
         self._requests: deque[Any] = deque()
         self._news: asyncio.Event | None = None
-        self._loop = SimulatedLoop(world, self._inside)
+        self._loop = world.new_loop(self._inside)
         worker: Any = Worker(_WorkBackend(node, self._loop), Caller(PRINCIPAL), self)  # type: ignore[arg-type]
         self._inside(partial(self._loop.begin, self._serve(worker)))
 

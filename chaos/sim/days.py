@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.configurations import is_quorum
 from chaos.checkers.violation import Violation
-from chaos.sim.event_loop import SimulatedLoop
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import SAFETY_MS, Fault, WrongClock
 from chaos.sim.membership import CLUSTER, SimulatedMembership, config_of, introduce, join, listed
@@ -231,7 +230,7 @@ class StoryRunner(Observer):
         self.leaving: set[NodeId] = set()
         self.loss = 0.0
         self._known: dict[NodeId, tuple[InitialNode, ...]] = {}
-        self._loop = SimulatedLoop(world)
+        self._loop = world.new_loop()
         self._task: asyncio.Task[None] | None = None
         self._step = ""
         self._secrets: dict[NodeId, SimulatedSecrets] = {}

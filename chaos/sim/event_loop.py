@@ -19,6 +19,11 @@ T = TypeVar("T")
 Runs = Callable[[Callable[[], None]], None]
 
 
+def immediately(action: Callable[[], None]) -> None:
+    """The `Runs` of a process that is never paused."""
+    action()
+
+
 class Clock(Protocol):
     """The interface to a simulated clock that can schedule callbacks, such as a `World` or a document's clock."""
 
@@ -34,7 +39,7 @@ class SimulatedLoop:
     runs: called with each callback that is ready to run. It may run the callback immediately, later or never.
     """
 
-    def __init__(self, clock: Clock, runs: Runs = lambda action: action()) -> None:
+    def __init__(self, clock: Clock, runs: Runs = immediately) -> None:
         self._clock = clock
         self._runs = runs
         self.handled: tuple[type[Exception], ...] = ()

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, cast
 
 import msgspec
 
-from chaos.sim.event_loop import SimulatedLoop
 from chaos.sim.gossip import SimulatedGossip
 from chaos.sim.secrets import SimulatedSecrets, key_of
 from cluster.access import NodeAccess
@@ -85,7 +84,7 @@ class SimulatedMembership:
         self._world = node.world
         self._config = config_of(node.name, zone, host)
         self.core = core = node.core
-        self.loop = SimulatedLoop(node.world, node.run)
+        self.loop = node.world.new_loop(node.run)
         self.secrets = secrets
         self.gossip = SimulatedGossip(node, listed(node.name), zone, CLUSTER.hex(), known, secrets)
         core.placement.controller.gossip_liveness = self.gossip.liveness

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from chaos.sim.days import Story
-from chaos.sim.event_loop import SimulatedLoop
 from chaos.sim.membership import CLUSTER, config_of
 from chaos.sim.network import SILENCE_MS, Network
 from chaos.sim.node import SimulatedNode
@@ -73,7 +72,7 @@ class SimulatedRouter(SimulatedNode):
         node_metadata.begin_joined(self.disk, source.randbytes(node_metadata.STORE_BYTES), seed.core.metadata.encode())
         world.network.add_router(self, world.names, source)
         self.boot()
-        self.loop = SimulatedLoop(world, self.run)
+        self.loop = world.new_loop(self.run)
         transport = _Transport(world.network, self.name)
         self.attachments = Attachments(
             self.core, transport, self._attach, lambda node: self.on_disconnected(node, True), self.die
@@ -123,11 +122,6 @@ class RouterTier(Observer):
         """Start all routers, once the cluster is bootstrapped."""
         for name in self.names:
             self._start(name)
-
-    def end(self) -> None:
-        """Cancel all tasks at the end of the run."""
-        for router in self.current.values():
-            router.loop.end_now()
 
     def booted(self, node: SimulatedNode) -> None:
         self.servers[node.name] = RouterServer(node.core, _Transport(self.world.network, node.name))

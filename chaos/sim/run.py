@@ -187,9 +187,7 @@ def _outcome(
         except Exception as error:
             violation, checker = "".join(traceback.format_exception(error)[-6:]).strip(), "exceptions"
         finally:
-            world.cashiers.end()
-            world.transfers.end()
-            world.routers.end()
+            world.end_loops()
             world.authored.end()
     detail = detailed or bool(violation)
     return Outcome(

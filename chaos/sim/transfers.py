@@ -18,7 +18,6 @@ import msgspec
 from chaos.checkers.transfers import check_export
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
-from chaos.sim.event_loop import SimulatedLoop
 from chaos.sim.observer import Observer
 from cluster.archive.objects import Objects
 from cluster.core.node_core import NodeCore
@@ -83,7 +82,7 @@ class Transfers(Observer):
         super().__init__(world)
         self.needed = world.scenario.transfers
         self._source = world.streams.named("transfers")
-        self._loop = SimulatedLoop(world)
+        self._loop = world.new_loop()
         self._loop.handled = (ClusterError,)
 
     def begin(self) -> None:
@@ -91,10 +90,6 @@ class Transfers(Observer):
 
     def unfinished(self) -> list[str]:
         return ["a space is still being transferred"] if self._loop.busy else []
-
-    def end(self) -> None:
-        """Cancel the transfer at the end of a failed run."""
-        self._loop.end_now()
 
     async def _transfer(self) -> None:
         source, target = SPACES

@@ -80,6 +80,7 @@ from chaos.sim.disk import Disk
 from chaos.sim.divergence import Divergences
 from chaos.sim.documents import clock, ledger
 from chaos.sim.erasures import Erasures
+from chaos.sim.event_loop import Runs, SimulatedLoop, immediately
 from chaos.sim.following import Following
 from chaos.sim.gateway import Stream
 from chaos.sim.impatience import Impatience
@@ -201,6 +202,7 @@ class World:
         self.names = node_names(scenario.nodes)
         self._heap: list[tuple[float, int, str, tuple[Any, ...]]] = []
         self._order = 0
+        self._loops: list[SimulatedLoop] = []
         self._digest = blake2b(digest_size=16)
         self._undigested: list[str] = []
         self._streams_open: list[Stream] = []
@@ -418,6 +420,17 @@ class World:
         """Schedule an event. kind: a key of `_handlers`."""
         self._order += 1
         heapq.heappush(self._heap, (self.now_ms + delay_ms, self._order, kind, arguments))
+
+    def new_loop(self, runs: Runs = immediately) -> SimulatedLoop:
+        """Create an event loop whose tasks end with the run at the latest."""
+        loop = SimulatedLoop(self, runs)
+        self._loops.append(loop)
+        return loop
+
+    def end_loops(self) -> None:
+        """Cancel all remaining tasks. Otherwise the garbage collector would run their cleanup at some later time."""
+        for loop in self._loops:
+            loop.end_now()
 
     def pause_task(self, pause_ms: float, then: Callable[[], None]) -> None:
         """Schedule the next step of a workload that may also take it earlier, as it does in aimed runs."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from chaos.sim.event_loop import SimulatedLoop
 from chaos.sim.large.plan import Member
 from chaos.sim.membership import SimulatedMembership, join, listed
 from chaos.sim.observer import Observer
@@ -36,7 +35,7 @@ class Fleet(Observer):
         self._known = dict.fromkeys(world.first_names, tuple(map(listed, world.first_names)))
         """The cluster's nodes, as saved on the disk of each node that has joined."""
         self._source = world.streams.named("large/gateways")
-        self._loop = SimulatedLoop(world)
+        self._loop = world.new_loop()
         world.network.dials_on_request = True
         world.network.dial_tick_ms = DIAL_TICK_MS
         for name in self._members.keys() - self._known.keys():

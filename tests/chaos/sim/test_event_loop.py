@@ -1,0 +1,29 @@
+"""Tests for the lifetime of tasks on simulated event loops."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+
+import pytest
+
+from chaos.sim import run as running
+from chaos.sim.days import Story
+from chaos.sim.days_batch import scenario_of
+
+
+@pytest.mark.parametrize("lasts_ms", [None, 50.0], ids=["never started", "suspended"])
+def test_no_task_outlives_its_run(lasts_ms, monkeypatch):
+    coroutines = []
+
+    def boot(world):
+        node = world.nodes["n1"]
+        node.boot()
+        if lasts_ms is not None:
+            world.run_until(lasts_ms)
+        coroutines.extend(task.get_coro() for task in asyncio.all_tasks(node.membership.loop))
+        return 0.0
+
+    monkeypatch.setattr(running, "_run_phases", boot)
+    assert not running.run(scenario_of(Story.ROLL, 31, with_faults=False)).failed
+    assert {inspect.getcoroutinestate(each) for each in coroutines} == {inspect.CORO_CLOSED}
