@@ -37,7 +37,7 @@ SEEDS = {
     "unreferenced_files_kept": 132,
     "file_catch_up_never_confirmed": 141,
     "throttled_cursor_never_sent": 24,
-    "cluster_time_follows_clocks_back": 83,
+    "cluster_time_follows_clocks_back": 251,
     "worker_forgets_its_delivery": 10,
     "not_created_on_first_use": 15,
     "answers_pass_a_broken_lane": 4,
