@@ -36,7 +36,8 @@ async def restored_log_partly_shipped(stage: Stage) -> None:
     cluster = world.machines.cluster.hex()
 
     def has_fork_and_metadata() -> bool:
-        pasts, _ = read_catalog(Archive(Folder(bucket, cluster), cluster)).pasts()
+        bases = Folder(bucket, cluster).names(FIRST_BASES)  # a base can reach the fork before the log does
+        pasts, _ = read_catalog(Archive(Folder(bucket, cluster, bases), cluster)).pasts()
         return len(pasts) > 1 and pasts[FIRST].last > kept
 
     await until(has_fork_and_metadata)
