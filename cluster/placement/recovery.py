@@ -45,7 +45,7 @@ from cluster.errors import (
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.recovery_omissions import name_omissions
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
-from cluster.placement.recovery_ranges import plan_ranges
+from cluster.placement.recovery_ranges import check_can_split, plan_ranges
 from cluster.placement.recovery_sources import Sources, has_quorum, is_recorded, recovered_replica
 from cluster.placement.recovery_timelines import check_not_abandoned
 from cluster.placement.surveys import (
@@ -303,10 +303,16 @@ def _check_system_can_lead(sources: Sources, survivors: Sequence[Survey]) -> Non
 
 
 def _check_split(sources: Sources, continued: frozenset[ShardId]) -> None:
-    """Raise StaleConfiguration if a planned shard has no replica yet, and a recovered one is still about to split."""
+    """Raise StaleConfiguration if a planned shard has no replica yet, and a recovered one is still about to split.
+
+    Raises ApplyHalted if that parent is corrupt. A halted one is left to `_check_carried_out`, because it splits once its halt
+    ends.
+    """
     if not all(map(sources.replicas, continued)):
         for shard in sorted(continued):
-            if any(each.splits and not each.halted_at for each in sources.replicas(shard).values()):
+            copies = [StoredCopy(node, sources.starts.get(shard, 0), each) for node, each in sources.replicas(shard).items()]
+            if parents := [each for each in copies if each.replica.splits and not each.replica.halted_at]:
+                check_can_split(parents, "a child shard cannot be recovered yet")
                 raise StaleConfiguration(f"shard {shard} has not applied its split yet")
 
 
@@ -321,11 +327,7 @@ def _check_carried_out(sources: Sources, agreed: Continuation) -> None:
     if any(each.reaches(agreed) for each in owners):
         return
     what = f"shard {agreed.shard} is not recovered up to entry {agreed.extent.index}"
-    if owners and all(each.replica.halted_at or each.replica.is_corrupt for each in owners):
-        raise ApplyHalted(
-            f"{what}, because shard {owners[0].replica.shard} has halted on {owners[0].node} before their split. Apply the "
-            "remedy for the halt that `moot status` prints, and then repeat this command"
-        )
+    check_can_split(owners, what)
     raise StaleConfiguration(what)
 
 

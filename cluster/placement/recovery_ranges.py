@@ -26,7 +26,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 
-from cluster.errors import InvalidRequest, NothingSurvives, StaleConfiguration, StorageFull
+from cluster.errors import ApplyHalted, InvalidRequest, NothingSurvives, StaleConfiguration, StorageFull
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.placement.recovery_plan import Cession, Origin, ShardRecovery
 from cluster.placement.recovery_sources import Sources
@@ -44,7 +44,7 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, 
 
     Raises any error of `Sources.best`, `check_not_abandoned` or `_check_caught_up`, NothingSurvives if a stale replica has the
     newest copy of a range, InvalidRequest if a survivor's release cannot execute the plan, and StaleConfiguration while a shard
-    with a quorum has yet to split off a range that has no survivor.
+    with a quorum has yet to split off a range that has no survivor, or ApplyHalted if that shard has halted.
     """
     if not sources.starts or any(shard not in sources.starts for shard in sources.held if shard != SYSTEM_SHARD):
         return _without_ranges(sources, only)
@@ -72,6 +72,15 @@ def plan_ranges(sources: Sources, unused: ShardId, only: frozenset[ShardId], *, 
             "range requires release 0.4: upgrade all surviving nodes first"
         )
     return list(planned.values())
+
+
+def check_can_split(parents: Sequence[StoredCopy], problem: str) -> None:
+    """Raise ApplyHalted if all `parents` have halted or are corrupt, because waiting for their split would never end."""
+    if parents and all(each.replica.halted_at or each.replica.is_corrupt for each in parents):
+        raise ApplyHalted(
+            f"{problem}, because shard {parents[0].replica.shard} has halted on {parents[0].node} before their split. Apply "
+            "the remedy for the halt that `moot status` prints, and then repeat this command"
+        )
 
 
 def _endangered_copies(
@@ -245,6 +254,8 @@ class _Walk:
             found = replace(sources.empty(shard, at), end=min(limit, _next(self._archived, at)))
         owned_until, owner = self._furthest
         if owned_until > at and found.origin not in (Origin.SURVIVOR, Origin.PARENT):
+            parents = [each for each in sources.copies_at[at] if each.replica.shard == owner and not each.replica.detached]
+            check_can_split(parents, f"shard {shard} cannot be recovered yet")
             raise StaleConfiguration(
                 f"shard {owner} still holds the documents of shard {shard}, because it has not applied the split yet"
             )

@@ -10,7 +10,7 @@ import pytest
 from chaos.sim.bare_admin import run_command
 from cluster.archive.logs import decode_log
 from cluster.archive.names import LOGS, BaseName
-from cluster.errors import ArchiveDamaged, NothingSurvives, StaleConfiguration
+from cluster.errors import ApplyHalted, ArchiveDamaged, NothingSurvives, StaleConfiguration
 from cluster.placement.recovery import plan_recovery
 from cluster.placement.recovery_plan import Origin
 from cluster.placement.recovery_sources import Sources
@@ -43,6 +43,23 @@ def test_a_range_is_not_given_up_while_a_recovered_shard_has_yet_to_split_it_off
     recovered = replace(recovered, splits=(LoggedSplit(HALF, 22, 1), LoggedSplit(HALF // 2, 20, 0)))
     with pytest.raises(StaleConfiguration, match="shard 1 still holds the documents of shard 2"):
         plan_recovery([survey(recovered, between, more=[ShardStart(3, HALF // 2, True)])], LOST)
+
+
+@pytest.mark.parametrize("fault", [{"unwell": "out of memory", "halted_at": 19}, {"unwell": "checksum mismatch"}])
+def test_a_plan_does_not_wait_for_the_split_of_a_stuck_parent(fault):
+    parent, between = replica(1, 23, ("n1",), HASH_SPACE, fork=21), replica(3, 50, ("n1",), HALF)
+    parent = replace(parent, splits=(LoggedSplit(HALF, 22, 1), LoggedSplit(HALF // 2, 20, 0)), **fault)
+    with pytest.raises(ApplyHalted, match="shard 2 cannot be recovered yet, because shard 1 has halted on n1"):
+        plan_recovery([survey(parent, between, more=[ShardStart(3, HALF // 2, True)])], LOST)
+
+
+def test_a_later_round_does_not_wait_for_the_split_of_a_corrupt_parent():
+    first = plan_recovery([survey(replica(1, 20, ("n1", "n2", "n3"), HASH_SPACE))], LOST)
+    agreed = tuple(each.continuation for each in first.shards)
+    parent = replace(replica(1, 23, ("n1",), HASH_SPACE, fork=21), splits=(LoggedSplit(HALF, 21, 0),), unwell="bad checksum")
+    later = replace(survey(parent), barred=LOST, removed=LOST, agreed=agreed)
+    with pytest.raises(ApplyHalted, match="because shard 1 has halted on n1"):
+        plan_recovery([later], LOST, continued=frozenset({1, 2}))
 
 
 def test_the_archive_does_not_replace_the_last_copy_of_a_shard_that_was_not_named():
