@@ -169,6 +169,7 @@ async def baseless_log_ahead_of_unapplied_cession(stage: Stage) -> None:
     first, objects = {each.name for each in segments if each.first == 1}, world.stores.bucket.objects
     for path in [path for path in objects if path.partition("/")[2] in first]:
         del objects[path]
+    world.archives.exchanged(emptied=True)  # a later disaster must not rely on a restore
     with suppress(ArchiveDamaged):  # the deletion may leave a gap among the log objects, which is reported
         plan = await stage.dry_run(N2, N3, N5, only=ALL, archive=True)
         order = next(each for each in plan.shards if each.shard == child)

@@ -20,6 +20,7 @@ from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.recovery import Recovery
 from cluster.placement.recovery import plan_without_survivors
 from cluster.restore.catalog import Archive, read_catalog
+from cluster.restore.erased import last_history_erasure
 from cluster.restore.restore import plan_restore
 from cluster.restore.restore_source import Base
 from cluster.restore.survivors import ArchiveSource
@@ -654,7 +655,10 @@ async def stale_range_after_erasure(stage: Stage) -> None:
     await stage.erase_history(LAST_KEY)
     await stage.ship()
     for latest in (True, False):
-        if not plan_restore(world.stores.archive_of(world.machines.cluster), latest=latest).omits(DocumentId(SPACE, LAST_KEY)):
+        plan = plan_restore(world.stores.archive_of(world.machines.cluster), latest=latest)
+        # If another leader of the parent has archived the split, the child is restored from its own log.
+        is_replayed = last_history_erasure(plan.pasts[plan.others[-1].shard].entries) is not None
+        if not (is_replayed or plan.omits(DocumentId(SPACE, LAST_KEY))):
             raise Violation("archives", f"a restore brings back the erased history of {LAST_KEY} from a stale range")
     stage.resume_uploads(*world.names)
 

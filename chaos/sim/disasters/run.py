@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 from chaos.checkers.disasters.restores import check_restores
@@ -86,6 +87,8 @@ class _Phases:
         """Wait until `moot status` reports a healthy cluster and every document accepts commands."""
         world, operator = self._world, self._operator
         ends_ms, refused = world.now_ms + world.plan.repair_ms, ""
+        # Each manual move suspends the automatic repair of its shard, so a series of them could outlast any deadline.
+        self._traffic.changes_until_ms = world.now_ms + world.plan.repair_ms / 2
         while True:
             since_ms = world.now_ms
             if not await self._within(ends_ms - since_ms, lambda since_ms=since_ms: operator.healthy_ms >= since_ms):  # type: ignore[misc]
@@ -95,6 +98,7 @@ class _Phases:
             refused = "; ".join(filter(None, await asyncio.gather(*map(self._probe, KEYS))))
             if not refused:
                 world.note("repaired", "cluster", "")
+                self._traffic.changes_until_ms = math.inf
                 return
 
     async def _probe(self, key: str) -> str:

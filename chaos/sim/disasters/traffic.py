@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import math
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import replace
@@ -54,6 +55,7 @@ class Traffic:
     """The workload generator of a disaster run. It retries each call for a limited time, with the same idempotency key.
 
     changes: whether the administrator splits shards, moves replicas and deploys code at random.
+    changes_until_ms: the time at which those changes stop.
     avoided: the nodes that clients cannot reach.
     bundles: all code that the administrator has tried to deploy.
     """
@@ -62,6 +64,7 @@ class Traffic:
         self._world = world
         self._source = world.streams.named("disasters/traffic")
         self.changes = True
+        self.changes_until_ms = math.inf
         self.avoided: set[NodeId] = set()
         self.bundles = [BUNDLE.encode()]
         self._number = 0
@@ -207,7 +210,7 @@ class Traffic:
 
     async def _change(self) -> None:
         source, places = self._source, self._world.machines.places
-        if not places or not self.changes:
+        if not places or not self.changes or self._world.now_ms >= self.changes_until_ms:
             return
         if source.random() < 0.15:
             await self.deploy()

@@ -41,6 +41,9 @@ FOUND = {
     7891171: "an episode did not wait long enough for a timer on a slow clock",
     7892043: "a disaster destroyed the only copy of cold documents, which no operator can repair",
     8410159: "a former learner waited for the second copy of a child, which was waiting to be placed on its node",
+    9210008: "the workload's manual moves suspended the automatic repair of a shard until the deadline",
+    9210176: "a disaster destroyed all nodes after an episode had deleted part of the archive",
+    9210339: "an episode expected a restore to omit a document, although the restore replays its erasure",
 }
 """The regression seeds, each with the bug that it found."""
 EPISODES = {
@@ -50,6 +53,8 @@ EPISODES = {
     7890991: "reserve-ahead-of-archive",
     7891171: "parked-during-base",
     7892043: "packs-deleted",
+    9210176: "baseless-log-ahead-of-unapplied-cession",
+    9210339: "stale-range-after-erasure",
 }
 """The episodes with which those seeds began."""
 
