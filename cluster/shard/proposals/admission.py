@@ -59,6 +59,11 @@ Each entry refines the cost estimates.
 LOOK_MS: Final = 50.0
 """The interval between measurements of the queue."""
 RETRY_MS_MIN: Final = 100
+RETRY_MS_MAX: Final = 10_000
+"""The bounds of a retry delay. A cost estimate can be far too high, and would then keep clients away from an idle leader.
+
+The maximum exceeds a client's default patience (`OVERLOADED_MS`), so that such a client still reports the overload at once.
+"""
 SLOW_MS: Final = 10.0
 """After an entry takes this long, all commands go through the queue for `ALERT_MS`, even under light load."""
 ALERT_MS: Final = 5_000.0
@@ -85,7 +90,7 @@ def _is_external(principal: str) -> bool:
 class Refused(NamedTuple):
     """A command that was rejected because it would wait too long.
 
-    retry_after_ms: the estimated time until it would have been served.
+    retry_after_ms: the estimated time until it would have been served, at most `RETRY_MS_MAX`.
     """
 
     stream: StreamKey
@@ -483,5 +488,5 @@ class Admission:
         ahead_ms, refused = WAIT_MS_MAX - room_ms * pace, []
         for stream, operation, each_ms in reversed(cut):  # stagger the retries
             ahead_ms += each_ms * pace
-            refused.append(Refused(stream, operation, max(RETRY_MS_MIN, int(ahead_ms))))
+            refused.append(Refused(stream, operation, min(max(RETRY_MS_MIN, int(ahead_ms)), RETRY_MS_MAX)))
         return refused

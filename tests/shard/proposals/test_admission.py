@@ -7,10 +7,11 @@ from collections import Counter
 import pytest
 
 from cluster.ids import LogIndex, NodeId
+from cluster.session.client_events import OVERLOADED_MS
 from cluster.session.operations import Kind, Operation
 from cluster.shard.messages.ready import NOBODY
 from cluster.shard.model.fair_shares import HALF_LIFE_MS, KNOWN_MIN, FairShareAccounting
-from cluster.shard.proposals.admission import COMMANDS_MAX, PATIENCE_MS, SLICE_MS, WAIT_MS_MAX, Admission, Refused
+from cluster.shard.proposals.admission import COMMANDS_MAX, PATIENCE_MS, RETRY_MS_MAX, SLICE_MS, WAIT_MS_MAX, Admission, Refused
 
 ROUND_MS = 5.0
 """How long an entry takes to be committed."""
@@ -234,6 +235,13 @@ def test_what_would_wait_for_too_long_is_refused_and_told_when_its_turn_would_be
     assert not done & refused
     assert done | refused == set(range(60 * 30)), "each is answered"
     assert all(WAIT_MS_MAX <= one.retry_after_ms < 3 * WAIT_MS_MAX for one in leader.refused)
+
+
+def test_the_retry_delay_is_capped_above_the_default_patience_of_a_client():
+    leader = Leader({"greedy": 200.0})
+    leader.send("greedy", 400)
+    leader.finish()
+    assert max(one.retry_after_ms for one in leader.refused) == RETRY_MS_MAX > OVERLOADED_MS
 
 
 def test_the_greedy_one_is_refused_first():
