@@ -23,7 +23,7 @@ from chaos.sim.gateway import Stream, UnaryStream
 from cluster.errors import DocumentExists, Overloaded
 from cluster.session.client_events import Frame
 from cluster.session.operations import Delta, Kind, Operation, Reply
-from cluster.shard.request_tracker import UNAPPLIED_MAX
+from cluster.shard import request_tracker
 
 if TYPE_CHECKING:
     from chaos.sim.world import World
@@ -58,6 +58,8 @@ AFTERWARDS: Final = 300
 STALL_MS: Final = 150
 TRICKLE_MS: Final = 5
 """How long the leader applies nothing, and the interval between messages during that time."""
+UNAPPLIED_MAX: Final = request_tracker.UNAPPLIED_MAX
+"""The bound in a real node, which neither a seed nor a mutant changes."""
 
 
 class Overload:
@@ -159,7 +161,8 @@ class Overload:
 
     def _check_shares(self, worked: float, learnt_ms: float) -> None:
         """Check utilization and latency. worked: the leader's utilization. learnt_ms: when it knows each sender's cost."""
-        if worked < WORKS:
+        # A bound of one unapplied entry disables pipelining, so a leader and its only follower work in alternation.
+        if worked < (WORKS if request_tracker.UNAPPLIED_MAX > 1 else WORKS / 2):
             raise Violation("overload", f"a leader with too much to do works for {100 * worked:.0f} % of the time")
         if self._refused & self._small:
             raise Violation("overload", "who sends little is refused for what others send")

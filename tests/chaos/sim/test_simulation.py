@@ -189,6 +189,8 @@ FOUND_BUGS = {
     29002278: "a node took an invitation to a part of a shard that it had just split off, and not opened yet",
     29003148: "timers of live queries that had ended kept a node busy for ever",
     7896032: "the only router was killed in a scenario that bounds the write latency with one dead member",
+    9300001: "an inflated cost estimate told a client to stay away from an idle leader for 80 seconds",
+    9300237: "the utilization check assumed pipelining, which the seed's bound on unapplied entries had disabled",
 }
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
