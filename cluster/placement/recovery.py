@@ -360,11 +360,18 @@ def _check_no_election(shards: Sequence[ShardRecovery], sources: Sources, lost: 
 
 
 def _check_without_lost(shards: Sequence[ShardRecovery], sources: Sources, survivors: Sequence[Survey]) -> None:
-    """Raise InvalidRequest unless these shards can be recovered although no node is lost."""
+    """Raise InvalidRequest or NothingSurvives unless these shards can be recovered although no node is lost."""
     if sources.ceilings is None:  # older releases reject the record of such a recovery
         raise InvalidRequest("recovering a shard when no node is lost requires release 0.4: upgrade all nodes first")
     may_load = {survey.node for survey in survivors if survey.barred}  # see `ArchivedReplicas.begin`
     for each in shards:
+        copies = [] if each.shard == SYSTEM_SHARD else sources.copies_at[each.start]
+        nodes = {copy.node for copy in copies}
+        if copies and all(copy.replica.is_corrupt for copy in copies) and sources.can_spare(nodes):
+            raise NothingSurvives(
+                f"every copy of shard {each.shard} is corrupt: {sources.stopping(nodes)}. Add --archive if there is one",
+                shards=each.shard,
+            )
         if each.origin is Origin.ARCHIVE:
             raise InvalidRequest(f"the archive can replace shard {each.shard} only if a node is lost: omit --archive")
         if each.origin is Origin.NOTHING or (each.origin is Origin.RESERVE and each.source not in may_load):

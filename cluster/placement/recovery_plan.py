@@ -78,7 +78,7 @@ class ShardRecovery:
     commit_index: the source's commit index. Later entries are kept as well.
     recovered, from_line: the log index at which the source's shard was last recovered, and the source's current timeline.
     voters: the nodes of the old voters.
-    vacated: the nodes in `voters` that respond but have no usable replica.
+    vacated: the source's voters that respond, but have no usable replica or have a newer configuration.
     rebuilt: the other survivors, whose replicas are deleted and rebuilt.
     forfeited: the nodes whose copy cannot be used, although it has more data for this range than the source. `caution` names
     them.

@@ -497,8 +497,6 @@ class Sources:
         replicas, voters = self.replicas(shard), self._voters(shard)
         known = [(replica.highest, replica.term) for replica in replicas.values()]
         known.append((ReplicaId(0), Term(0)) if self.ceilings is None else (self.ceilings.replica, self.ceilings.term))
-        voting = _attached(replicas)
-        own = replicas[source].voters + replicas[source].outgoing if source in replicas else ()
         return ShardRecovery(
             shard=shard,
             source=source,
@@ -510,9 +508,23 @@ class Sources:
             voters=voters,
             rebuilt=tuple([node for node in replicas if node != source]),
             line=self._line,
-            # The source may have an older configuration, whose other voters have since moved.
-            vacated=tuple(sorted({node for node in own if node not in voting or node not in voters} - self.lost - {source})),
+            vacated=tuple(sorted(_vacated(source, replicas, voters) - self.lost)),
         )
+
+
+def _vacated(source: NodeId, replicas: Mapping[NodeId, SurvivingReplica], voters: Collection[NodeId]) -> set[NodeId]:
+    """Return the other voters in the source's configuration that cannot vote for it. `voters` is the newest configuration.
+
+    The source may have an older one, whose voters have since moved, or have logged its successor.
+    """
+    if (own := replicas.get(source)) is None:
+        return set()
+    remaining = {
+        node
+        for node, each in _attached(replicas).items()
+        if node in voters and (each.newness <= own.newness or (each.voters, each.outgoing) == (own.voters, own.outgoing))
+    }
+    return {*own.voters, *own.outgoing} - remaining - {source}
 
 
 def forfeiting(order: ShardRecovery, node: NodeId, replica: SurvivingReplica) -> ShardRecovery:

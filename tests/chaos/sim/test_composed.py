@@ -74,6 +74,8 @@ FOUND = {
     7923071: "a recovered parent's stale copy replaced a surviving child with a corrupt base, without `--skip-unreadable`",
     7923134: "after a recovered parent split again, `--latest` dropped the reshipped entries from an earlier child's range",
     7930118: "the simulated operator ignored the reported loss of a child that had survived its parent's recovery",
+    9320057: "a source that had missed its removal rejected the recovery, because its old configuration had a majority",
+    9320249: "the error for a shard with only corrupt copies asked for lost nodes, although all nodes were running",
 }
 """The regression seeds, each with the bug that it found."""
 

@@ -368,11 +368,11 @@ def test_a_later_plan_forfeits_only_the_copies_that_the_agreed_one_names():
         later.check_within(agreed)
 
 
-def plan_without_lost(shard, **held):
+def plan_without_lost(shard, archived=(), **held):
     """Plan the recovery of a shard while all three nodes respond. `held` has each node's replicas."""
     surveys = [replace(survey(*held.get(node, ())), node=node) for node in THREE]
     surveys = [replace(each, starts=each.starts[: shard + 1]) for each in surveys]
-    return [each.source for each in plan_recovery(surveys, frozenset(), frozenset({shard})).shards]
+    return [each.source for each in plan_recovery(surveys, frozenset(), frozenset({shard}), archived).shards]
 
 
 def lost_log(shard, last, voters):
@@ -389,6 +389,21 @@ def test_without_a_lost_node_the_newest_copy_is_recovered(voters, last, source):
 def test_without_a_lost_node_no_shard_is_copied_from_a_reserve_of_its_parent():
     with pytest.raises(InvalidRequest, match="name the nodes that are lost"):
         plan_without_lost(2, n1=[replica(1, 130, ("n1",), HASH_SPACE // 2)], n2=[lost_log(1, 120, THREE)])
+
+
+@pytest.mark.parametrize("archived", [(), WHOLE_IN_ARCHIVE])
+def test_without_a_lost_node_the_error_for_corrupt_copies_names_the_node_to_stop(archived):
+    corrupt = replace(lost_log(1, 0, ()), unwell="checksum mismatch", reserve=True)
+    with pytest.raises(NothingSurvives, match=r"stop n2 and run: moot shards recover --lost n2 .* Add --archive"):
+        plan_without_lost(1, archived, n2=[corrupt])
+
+
+@pytest.mark.parametrize("fault", [{}, {"halted_at": 5}])
+def test_a_voter_with_a_newer_configuration_does_not_count_toward_the_quorum_of_the_source(fault):
+    removed = replica(1, 9, ("n1", "n2", "n4"), HASH_SPACE)
+    newer = replace(replica(1, 27, ("n2", "n3", "n4"), HASH_SPACE), unwell="a fault", **fault)
+    order = plan_recovery([survey(removed), replace(survey(), node="n4", replicas=(newer,))], LOST).shards[0]
+    assert (order.source, order.vacated) == ("n1", ("n4",))
 
 
 def test_voters_that_missed_a_configuration_change_can_still_elect_a_leader():
