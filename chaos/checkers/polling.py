@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers.checker import Checker
 from chaos.checkers.violation import Violation
 from chaos.sim.node import TIMER_MS_MIN, SimulatedNode
+from cluster.core.archiving.archiver import Archiver
 from cluster.core.clients.live_queries import LiveQueries
 from cluster.core.clients.streams import Streams
 from cluster.core.lanes import Lane
@@ -47,6 +48,7 @@ class Polling(Checker):
         super().__init__(world)
         self._windows: dict[NodeId, _Window] = {}
         self._waits: dict[NodeId, bool] = {}
+        self._cursors: dict[NodeId, list[bytes | None]] = {}
 
     def wrote(self, node: NodeId, batch: Batch) -> None:
         self._windows.pop(node, None)
@@ -64,6 +66,10 @@ class Polling(Checker):
         if not node.answers or not self._waits.get(node.name):
             return
         core, now_ms, wakeups = node.core, node.clock_ms, self._window(node).wakeups
+        cursors = [cursor for each in core._parts if isinstance(each, Archiver) for cursor in _scan_cursors(each)]
+        if any(cursors) and cursors != self._cursors.get(node.name):
+            wakeups[Archiver.__name__] -= 1  # a rate limit wakes a scan for each read
+        self._cursors[node.name] = cursors
         tasks = {type(each).__name__: each.deadline_ms for each in core._parts if not isinstance(each, _PER_WATCH)}
         shards = {f"shard {shard}": each.deadline_ms for shard, each in core.replicas.items()}
         for cause, deadline_ms in (tasks | shards | {"a split": core._splits.deadline_ms}).items():
@@ -85,3 +91,8 @@ class Polling(Checker):
         if window is None or window.ends_ms <= node.clock_ms:
             window = self._windows[node.name] = _Window(node.clock_ms + WINDOW_MS)
         return window
+
+
+def _scan_cursors(archiver: Archiver) -> list[bytes | None]:
+    """Return the last checkpoints that the current base and the current search for idle documents have read."""
+    return [scan.after for scan in (archiver._bases._base, archiver._packer._search) if scan is not None]

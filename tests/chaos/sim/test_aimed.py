@@ -17,6 +17,7 @@ from chaos.sim.run import run
 from chaos.sim.scenario import Scenario, resized
 from chaos.sim.shrink import Shrinker
 from cluster.core import frames
+from cluster.core.archiving.packing import Packer
 from cluster.core.lanes import Lane
 from cluster.core.replicas.splits import SplitExecutor
 from cluster.core.snapshot.history import HistoryPuller
@@ -76,6 +77,15 @@ def test_data_that_a_move_leaves_behind_is_detected(monkeypatch: pytest.MonkeyPa
 def test_a_task_that_polls_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SplitExecutor, "_copy", lambda splits, shard, now_ms: setattr(splits, "_copies_due", True))
     assert "for a split" in run(replace(moving(), errands=(), splits_ms=(500.0,))).violation
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_a_rate_limited_scan_polls_only_if_it_does_not_advance(monkeypatch: pytest.MonkeyPatch) -> None:
+    scenario = draw_aimed(9330060)  # the search for idle documents reads one checkpoint at a time
+    assert not run(scenario).violation
+    monkeypatch.setattr(Packer, "_read", lambda packer, search, now_ms: packer._bucket.charge(1_000, now_ms))
+    assert "for Archiver" in run(scenario).violation
 
 
 @pytest.mark.slow
