@@ -85,7 +85,7 @@ class Shelving(Checker):
 
     def wrote(self, node: NodeId, batch: Batch) -> None:
         for family, key, value, _ in batch.operations:
-            if family is Family.RECORDS and value is not None:
+            if family is Family.RECORDS and value:  # the copy of a corrupt checkpoint is empty
                 body = keys.unseal(family, key, value)
                 if decode_head(body).format == STUB_FORMAT:
                     self._look(node, key[_PREFIX_BYTES:], body)

@@ -383,7 +383,7 @@ class Authored(Observer):
 
     def wrote(self, node: NodeId, batch: Batch) -> None:
         for family, key, value, _ in batch.operations:
-            if family is Family.HISTORY and value is not None and self._in_key in key:
+            if family is Family.HISTORY and value and self._in_key in key:  # the copy of a corrupt row is empty
                 self._rows[keys.history_position(key)] = decode_row(keys.unseal(family, key, value)[keys.HISTORY_COUNT_BYTES :])
 
     def _reached(self, what: str) -> None:

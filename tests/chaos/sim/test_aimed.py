@@ -98,3 +98,9 @@ def test_a_request_that_is_retried_without_a_pause_is_detected(monkeypatch: pyte
     scenario = moving()
     limits = replace(scenario.limits, sync_ms=0.0, snapshot_bytes_per_second=1 << 30)
     assert "repeated sent_history" in run(replace(scenario, limits=limits)).violation
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_the_checkers_accept_a_corrupt_checkpoint_that_is_set_aside() -> None:
+    assert not run(draw_aimed(9330169)).violation
