@@ -168,7 +168,9 @@ class Firing:
     def read(self) -> None:
         """Read the step's document and others of its shard, which loads cold documents and upgrades outdated ones."""
         names = self._world.documents_of(self._data_shard)
-        for name in (self._step.document, *self._source.sample(names, min(len(names), 6))):
+        # A read can create a missing document, and would then take the key of a pending fork.
+        own = None if self._step.name in ("submitted_fork", "appended_fork") else self._step.document
+        for name in (own, *self._source.sample(names, min(len(names), 6))):
             if name is not None:
                 self._world.triggers.read(name)
 
