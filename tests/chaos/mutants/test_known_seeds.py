@@ -78,6 +78,7 @@ SEEDS = {
     "ended_where_nobody_serves": 214,
     "ring_survives_the_upgrade": 116,
     "class_assumed_on_resume": 75,
+    "kept_answer_cancelled": 768,
 }
 
 
