@@ -6862,7 +6862,7 @@ class ShardRecovery(_message.Message):
     """The timeline that the recovery starts. 0 means the replica's current timeline plus one."""
     @_builtins.property
     def vacated(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The voters whose nodes are reachable but have no usable replica. They are treated as lost."""
+        """The voters whose nodes are reachable but have no usable replica, or have a newer configuration. They are treated as lost."""
 
     @_builtins.property
     def cessions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Cession]:
