@@ -112,7 +112,9 @@ class Overload:
             self._later(began_ms + number * WORK_MS, "greedy@sim", STEPS)
         for number in range(int(LASTS_MS / EVERY_MS)):
             self._small.add(self._later(began_ms + number * EVERY_MS, "small@sim", 0))
-        world.run_until(began_ms + LASTS_MS)
+        # A seed's bound of one unapplied entry disables pipelining, so a leader and its only follower would take turns.
+        with patch.object(request_tracker, "UNAPPLIED_MAX", max(2, request_tracker.UNAPPLIED_MAX)):
+            world.run_until(began_ms + LASTS_MS)
         worked = len(self._ran - self._small) * WORK_MS / LASTS_MS
         self._answered()
         world.marks["overloads_refused"] += len(self._refused)
@@ -161,8 +163,7 @@ class Overload:
 
     def _check_shares(self, worked: float, learnt_ms: float) -> None:
         """Check utilization and latency. worked: the leader's utilization. learnt_ms: when it knows each sender's cost."""
-        # A bound of one unapplied entry disables pipelining, so a leader and its only follower work in alternation.
-        if worked < (WORKS if request_tracker.UNAPPLIED_MAX > 1 else WORKS / 2):
+        if worked < WORKS:
             raise Violation("overload", f"a leader with too much to do works for {100 * worked:.0f} % of the time")
         if self._refused & self._small:
             raise Violation("overload", "who sends little is refused for what others send")
