@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from cluster.errors import StorageDamaged
 from cluster.ids import ShardId
+from cluster.raft.quorum import majority
 from cluster.storage import keys
 from cluster.storage.engine import Family
 
@@ -80,15 +81,25 @@ def begin_leader_fault(world: World, fault: LeaderFault) -> SimulatedNode | None
 
 
 def _dispensable_leader(world: World) -> SimulatedNode | None:
-    """The leader of shard 1, if the other nodes are healthy and hold the whole state of every shard."""
+    """The leader of shard 1, if the other nodes are healthy and hold a quorum and the whole state of every shard."""
     if any(node.lost or not node.up or node.wiped for node in world.nodes.values()) or world.divergences.unfinished():
         return None
     for node in world.running():
         if SICK_SHARD in node.core.replicas and node.core.replicas[SICK_SHARD].leads:
             others = [other for other in world.running() if other is not node]
             whole = all(keeps_state(each.shard, others) for each in world.splits.shard_map.shards)
-            return node if whole else None
+            return node if whole and not _is_needed_for_quorum(node) else None
     return None
+
+
+def _is_needed_for_quorum(node: SimulatedNode) -> bool:
+    """Whether a shard has no quorum without this node, as when one of its three replicas is being replaced."""
+    for replica in node.core.replicas.values():
+        configuration = replica.raft.configuration
+        for voters in (configuration.voters, configuration.outgoing):
+            if replica.replica in voters and len(voters) == majority(len(voters)):
+                return True
+    return False
 
 
 def keeps_state(shard: ShardId, nodes: list[SimulatedNode]) -> bool:
