@@ -230,6 +230,10 @@ ERASURES_IN_QUIET_LOGS = Reach("erasures, little truncation", _keeps_erased_entr
 LOCAL_TIME = Reach("local time", has_local_time)
 PURGES = Reach("purges", has_purges)
 ENDINGS = Reach("endings", has_endings)
+ENDINGS_AND_SLOW_VIEWERS = Reach(
+    "endings, small crowds, little credit",
+    lambda scenario: has_endings(scenario) and SMALL_CROWDS.reaches(scenario) and scenario.limits.watch_credit_bytes <= 64,
+)
 GUESTS = Reach("guests", has_guests)
 WEBHOOKS = Reach("webhooks", has_webhooks)
 RESTORED_ERASURES = Reach(

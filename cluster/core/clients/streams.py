@@ -323,10 +323,10 @@ class Streams:
         if known.opening:
             known.withheld_bytes += credit_bytes
         elif known.node is not None:
-            self._routes.grant(known.node, known.shard, number, watch, credit_bytes)
-        elif known.starved and known.credit_bytes > 0:
-            known.starved = False
-            self._failover.add(number, known, self._ticked_ms)
+            if not known.starved:
+                self._routes.grant(known.node, known.shard, number, watch, credit_bytes)
+            elif known.credit_bytes > 0:
+                self._failover.add(number, known, self._ticked_ms)
 
     def deliveries(self, now_ms: float) -> list[tuple[int, list[Event]]]:
         """Return the events that became ready for clients since the last call, with deltas before replies.
@@ -429,6 +429,8 @@ class Streams:
             self._drop_watch(number, stream, delta.watch)
             if watch.opening:
                 self._end_everywhere(number, watch)
+        elif watch.starved:
+            return
         elif delta.epoch < watch.epoch or (delta.index < watch.index and delta.epoch == watch.epoch):
             self._give_back(node, number, watch, delta)  # from an earlier subscription: the client is already further ahead
             return
@@ -466,7 +468,7 @@ class Streams:
                 if watch.opening:  # otherwise the reply would be ignored and the credit withheld indefinitely
                     self._failover.add(number, watch, now_ms)
                 else:
-                    watch.node, watch.starved = None, True
+                    watch.starved = True
                 break
             self._on_delta(number, self._streams[number], watch.node, delta, now_ms)
             self._touched[number] = None

@@ -51,7 +51,8 @@ class Watch:
     current arguments may still be valid.
     presented_ms: when the last presence update was forwarded.
     crowd: the watch group to which the watch belongs, if any.
-    starved: whether the watch has run out of flow-control credit. No node serves the watch until the client grants more credit.
+    starved: whether the watch ran out of flow-control credit in a watch group. Its deltas are dropped, and it is reopened when
+    the client grants more. It fails over like any other watch, because it must keep its document from expiring.
     """
 
     operation: Operation
@@ -87,6 +88,7 @@ class Watch:
         """Record that a request to open the watch is being sent to `node`."""
         self.node = node
         self.opening = True
+        self.starved = False
         self.opened_at = self.held
         self.requests += 1
         self.withheld_bytes = 0

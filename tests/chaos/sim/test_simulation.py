@@ -191,6 +191,8 @@ FOUND_BUGS = {
     7896032: "the only router was killed in a scenario that bounds the write latency with one dead member",
     9300001: "an inflated cost estimate told a client to stay away from an idle leader for 80 seconds",
     9300237: "the utilization check assumed pipelining, which the seed's bound on unapplied entries had disabled",
+    649: "a watch without credit did not fail over, so its document expired",
+    1815: "the simulator muted one of a shard's two voters, and still expected progress",
 }
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 

@@ -16,6 +16,7 @@ from cluster.documents.deploy.bundle import from_path
 from cluster.ids import ShardId
 from cluster.session.operations import Kind
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.reads.viewers import WatchGroupLimits
 from cluster.shardmap.hashing import key_hash
 from cluster.storage.engine import Family
 from tests.core.replicas.test_splits import divided
@@ -29,10 +30,10 @@ SHARD = ShardId(1)
 HISTORY_MS = 8_000.0
 
 
-def started() -> tuple[World, Client]:
+def started(**options) -> tuple[World, Client]:
     """A cluster with one shard, and a client at one of its followers."""
     core = CoreConfig(tombstones_kept_ms=1_000, log_kept_ms=1_000, history_ms=HISTORY_MS)
-    world, client = tallies(shards=1, loader=lambda node: AnyLoader(), core=core)
+    world, client = tallies(shards=1, loader=lambda node: AnyLoader(), core=core, **options)
     client.deploy(SPACE, from_path(SOURCE).encode())
     return world, world.client(world.others(world.leader_of(SHARD))[0].name)
 
@@ -77,6 +78,24 @@ def test_a_viewer_on_another_node_keeps_its_document(disturb: Callable[[World], 
     world.run(1.5 * PERIOD_MS)
     client.node.driver.close_stream(client.number)
     assert_ends_after_a_period(world, world.client(client.node.name))
+
+
+@pytest.mark.parametrize("disturb", [fail_over, split])
+def test_a_group_member_without_credit_keeps_its_document(disturb: Callable[[World], None]) -> None:
+    world, client = started(crowds=WatchGroupLimits(viewers_min=1, joining_bytes=1))
+    client.result(Kind.CREATE, "room", space=SPACE)
+    watch = client.insist(Kind.WATCH, "room", credit=200, space=SPACE).id
+    for _ in range(20):
+        last = client.insist(Kind.SEND, "room", "cheer", space=SPACE).index
+    assert client.deltas[-1].crowd and client.deltas[-1].index < last
+    disturb(world)
+    world.run(2.5 * PERIOD_MS)
+    assert listed(client) == 1
+    last = client.insist(Kind.SEND, "room", "cheer", space=SPACE).index
+    world.run(100)
+    assert client.deltas[-1].index < last
+    client.node.core.streams.grant(client.number, watch, 10_000)
+    world.run_until(lambda: client.deltas[-1].index == last)
 
 
 @pytest.mark.parametrize("leader_survives", [False, True])
