@@ -87,7 +87,8 @@ def test_a_group_member_without_credit_keeps_its_document(disturb: Callable[[Wor
     watch = client.insist(Kind.WATCH, "room", credit=200, space=SPACE).id
     for _ in range(20):
         last = client.insist(Kind.SEND, "room", "cheer", space=SPACE).index
-    assert client.deltas[-1].crowd and client.deltas[-1].index < last
+    assert client.deltas[-1].crowd
+    assert client.deltas[-1].index < last
     disturb(world)
     world.run(2.5 * PERIOD_MS)
     assert listed(client) == 1
