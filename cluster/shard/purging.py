@@ -173,11 +173,12 @@ class Sweeper:
 
     def sweep(self, on_freed: Callable[[], None]) -> Job:
         """Delete the histories of purged documents. `on_freed` is called when a deleted space has left the replica."""
-        stored = self._replica.stored
+        stored, cache = self._replica.stored, self._replica.cache
         while True:
-            arrivals = stored.history_arrivals
+            before = (stored.history_arrivals, cache.purged.through)
             yield from self._sweep_spaces(on_freed)
-            if self._is_overtaken or arrivals == stored.history_arrivals:
+            # Purges start no sweep while this one runs, and the replica may be idle afterwards.
+            if self._is_overtaken or before == (stored.history_arrivals, cache.purged.through):
                 return
             yield PAUSE_MS
 

@@ -193,6 +193,7 @@ FOUND_BUGS = {
     9300237: "the utilization check assumed pipelining, which the seed's bound on unapplied entries had disabled",
     649: "a watch without credit did not fail over, so its document expired",
     1815: "the simulator muted one of a shard's two voters, and still expected progress",
+    9400265: "the last purges of a deleted space arrived during a sweep, so an idle replica kept their history",
 }
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
