@@ -32,13 +32,14 @@ from cluster.transport.peer import Refusal
 
 MAGIC: Final = b"MOOTPEER"
 PROTOCOL_VERSION_MIN: Final = 1
-PROTOCOL_VERSION_MAX: Final = 4
+PROTOCOL_VERSION_MAX: Final = 5
 """The latest protocol version that this node supports. Each version includes the earlier ones, so test for a feature with `>=`.
 
 Version 2 (release 0.2) adds compressed frames, and the channels `join` and `access` of the system document.
 Version 3 (release 0.3) adds bundle format 3, and the commands that need `LIMITS_PROTOCOL_VERSION`.
 Version 4 (release 0.4) adds queries about halts, aborts and copies, and identifies the nodes that can run that release's code.
 It also admits routers.
+Version 5 (release 0.5) adds bundle format 5.
 """
 HELLO_BYTES_MAX: Final = 4096
 """The largest frame that a peer may send before its Hello is accepted."""
