@@ -698,3 +698,10 @@ class UnsupportedPython(ConfigurationInvalid):
     running: the implementation and version of this interpreter.
     supported: the interpreters that can run nodes and documents.
     """
+
+
+# -- warnings --------------------------------------------------------------------------------------------------------
+
+
+class EditionWarning(UserWarning):
+    """The test kit's warning about code whose behavior depends on its edition. It is never raised as an exception."""

@@ -183,10 +183,16 @@ def pytest_configure(config: pytest.Config) -> None:
     """If the project is a document type, load its modules from the bundle."""
     config.stash[_SEED] = config.getoption("--moot-seed")
     file = config.rootpath / "pyproject.toml"
-    if file.is_file() and OWN_TABLE in file.read_bytes():
+    if file.is_file() and OWN_TABLE in file.read_bytes() and _has_document(config.rootpath):
         finder = import_module("cluster.simulate.importing").BundleFinder(config.rootpath)
         config.stash[_FINDER] = finder
         sys.meta_path.insert(0, finder)
+
+
+def _has_document(project: Path) -> bool:
+    """Whether a project with Moot's table is a document type. The table may only pin the edition of code below it."""
+    settings = import_module("cluster.documents.deploy.editions").settings_in(project / "pyproject.toml")
+    return set(settings) != {"edition"} or any((project / name).is_file() for name in ("document.json", "__init__.py"))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -8,13 +8,13 @@ from typing import Final, NamedTuple
 
 from cluster.chaos.declaration import Declaration
 from cluster.documents.declaration.document import Document
-from cluster.documents.deploy.bundle import origins
-from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.used_names import names_used, reached
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.http.requests import Request
 from cluster.errors import UnknownRoute
-from cluster.simulate.document import bundle_of, refusals_of, space_of
+from cluster.simulate.document import files_of, refusals_of, space_of
+from cluster.simulate.importing import local_loader
 
 SPACE: Final = "authored"
 """The space of the document under test, if no other document types take part."""
@@ -33,9 +33,9 @@ class Version(NamedTuple):
 
 @cache
 def _compiled(cls: type[Document]) -> Version:
-    bundle, root = bundle_of(cls)
-    program = BundleLoader().load(bundle, origins(bundle, root))
-    return Version(bundle, program, refusals_of(program, cls.__module__))
+    files, root = files_of(cls)
+    choice = choose(files, local_loader(root))
+    return Version(choice.bundle.encode(), choice.program, refusals_of(choice.program, cls.__module__))
 
 
 @cache

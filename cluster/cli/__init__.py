@@ -66,6 +66,8 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     space_feed.py          `moot space feed`
     space_deploy.py        `moot space deploy`, `rollback`, `retry`
     space_check.py         `moot space deploy --check`
+    space_editions.py      `moot space check`
+    deploy_edition.py      agrees with a cluster on the edition of a deployment
     space_restore_code.py  `moot space restore-code`
     space_restore_fields.py  `moot space restore-fields`
     space_explain.py       `moot space explain`

@@ -8,15 +8,17 @@ from typing import Annotated, Any, Final, NamedTuple
 
 import typer
 
+from cluster.cli.deploy_edition import load
 from cluster.cli.output import changing, failure_of, if_json, note, say, styled
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
-from cluster.cli.space_check import say_doubts
+from cluster.cli.space_check import say_doubts, say_warnings
 from cluster.cli.space_deploy import (
     DropFields,
     Force,
     Hosts,
     call_deploy,
+    checked,
     may_drop,
     read_bundle,
     say_dropped,
@@ -24,7 +26,7 @@ from cluster.cli.space_deploy import (
     urls_of,
 )
 from cluster.command_errors import CommandFailed
-from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.project_spaces import check_distinct, space_paths
 from cluster.errors import ClusterError, UnknownSpace
 from cluster.overview.rows import row_of
@@ -36,11 +38,11 @@ HERE: Final = Path()
 
 
 class _Space(NamedTuple):
-    """A space of the project, the path of its code, and its encoded bundle."""
+    """A space of the project, the path of its code, and its bundle, whose edition is not chosen yet."""
 
     name: str
     path: Path
-    bundle: bytes
+    files: Bundle
 
 
 @changing("moot space list")
@@ -68,19 +70,21 @@ def deploy(
     spaces = _built(project)
     orders, warnings = [], []
     for space in spaces:
-        order: dict[str, Any] = {"space": space.name, "bundle": space.bundle, "plan": {}, "force": force}
+        order: dict[str, Any] = {"space": space.name, "plan": {}, "force": force}
         if hosts and space is spaces[0]:
             order["hosts"] = hosts
         note(f"checking {space.name} ...")
-        judged = call_deploy(cluster, **order, drop_fields=drop_fields, check_only=True)
-        warnings += judged.warnings
+        agreed = checked(cluster, space.files, order | {"drop_fields": drop_fields})
+        order["bundle"], judged, about_edition = agreed.bundle, agreed.dry_run, list(agreed.warnings())
+        say_warnings(about_edition)
+        warnings += [*judged.warnings, *about_edition]
         order["drop_fields"] = may_drop(judged, drop_fields, force, ".was()" if is_typescript(space.path) else "was=")
         orders.append(order)
     names = dict.fromkeys(host.lower() for host in [*(hosts or ()), *_assigned_hosts(cluster, spaces[0].name)])
     rows = _deploy_all(cluster, orders[::-1])
-    for space in spaces:  # only now do the links between them resolve
-        if rows[space.name]["changed"]:
-            say_doubts(space.name, space.bundle, cluster)
+    for order in orders:  # only now do the links between them resolve
+        if rows[order["space"]]["changed"]:
+            say_doubts(order["space"], order["bundle"], cluster)
     urls = [url for host in names for url in urls_of(cluster, host)]
     if_json({"spaces": rows, "warnings": warnings, "urls": urls})
     say_urls(cluster, urls)
@@ -90,13 +94,13 @@ def _built(project: Path) -> list[_Space]:
     """Build the pages and bundle every document class. Raises CommandFailed, InvalidBundle or TooLarge."""
     from cluster.simulate.importing import each_class
 
-    paths, loader = space_paths(project), BundleLoader()
+    paths = space_paths(project)
     build_pages(project)
     note("building the documents ...")
     spaces = [
-        _Space(program.declaration.cls._moot_space, path, bundle.encode())
+        _Space(each.program.declaration.cls._moot_space, path, each.bundle)
         for path in paths
-        for bundle, program in each_class(read_bundle(path), lambda one: loader.load(one.encode()))
+        for each in each_class(read_bundle(path), load)
     ]
     for space in spaces:
         checked_space(space.name)

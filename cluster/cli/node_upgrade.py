@@ -11,7 +11,7 @@ def finish_upgrade(cluster: Cluster) -> None:
     """Finalize a rolling upgrade after all nodes run this release.
 
     The cluster switches to this release's behavior and rejects nodes of older releases, so you can no longer downgrade. The
-    first deployment of new code also finalizes the upgrade.
+    first deployment in this release's edition also finalizes the upgrade.
 
     Exit codes: 0 success. 3 no node is reachable. 4 a node runs an older release. 5 outcome unknown: retry.
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 from rich.text import Text
 
+from cluster.cli.deploy_edition import Agreed
 from cluster.cli.output import if_json, out, progress, say, shortened_apart, styled, table
 from cluster.cli.reach import Cluster, run
 from cluster.client import Client
@@ -43,17 +44,17 @@ SHOWN_MAX: Final = 30
 DIFFERENCE_KINDS: Final = ("upgrade", "message", "outcome", "answer", "effect", "state", "view", "aggregate", "steps")
 
 
-def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Cluster) -> Exit:
+def check_code(name: str, agreed: Agreed, sample: int, cluster: Cluster) -> Exit:
     """Replay the histories and print the differences. The exit code indicates whether there are any."""
+    bundle, judged = agreed.bundle, agreed.dry_run
 
-    async def ask() -> tuple[Any, dict[str, Program] | None, list[dict[str, Any]]]:
+    async def ask() -> tuple[dict[str, Program] | None, list[dict[str, Any]]]:
         async with cluster.client() as client:
-            judged = await client.admin("DeploySpace", space=name, bundle=bundle, check_only=True, force=force)
             programs = await _linked_code(client, name, bundle)
             try:
                 await client.admin("GetSpace", space=name)
             except UnknownSpace:
-                return judged, programs, []
+                return programs, []
             keys: list[str] = []
             async for key, _ in client.list(name, page_size=1000):
                 keys.append(key)
@@ -61,11 +62,11 @@ def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Clus
                     break
         chosen = sorted(sorted(keys, key=lambda key: blake2b(key.encode(), digest_size=8).digest())[:sample])
         places = cluster.places
-        return judged, programs, [await exported_history(places, DocumentId(name, key)) for key in chosen]
+        return programs, [await exported_history(places, DocumentId(name, key)) for key in chosen]
 
-    judged, programs, histories = run(ask())
+    programs, histories = run(ask())
     program = BundleLoader().load(bundle)
-    viewers, warnings = chosen_viewers(program), [*judged.warnings, *_warnings(program)]
+    viewers, warnings = chosen_viewers(program), [*judged.warnings, *agreed.warnings(), *_warnings(program)]
     links = None if programs is None else broken_links(name, programs)
     messages = None if programs is None else broken_messages(name, programs)
     found, skipped = _shadowed(histories, bundle)
@@ -76,6 +77,7 @@ def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Clus
             "space": name,
             "code_hash": judged.space.code_hash.hex(),
             "version": judged.space.version,
+            "edition": agreed.edition,
             "differs": differs,
             "fields_dropped": dropped,
             "warnings": warnings,
@@ -87,8 +89,7 @@ def check_code(name: str, bundle: bytes, sample: int, force: bool, cluster: Clus
         }
     )
     print_differences(found, skipped, dropped)
-    for warning in warnings:
-        say(warning, "yellow")
+    say_warnings(warnings)
     if programs is None:
         say("links and messages were not checked: only operators may see the code of all spaces", "yellow")
     _say_broken(links or (), messages or ())
@@ -104,11 +105,16 @@ def say_doubts(name: str, bundle: bytes, cluster: Cluster) -> None:
     """
     with suppress(ClusterError):  # the deployment has succeeded even if these checks fail
         program = BundleLoader().load(bundle)
-        for warning in _warnings(program):
-            say(warning, "yellow")
+        say_warnings(_warnings(program))
         _say_chosen(chosen_viewers(program))
         if programs := cluster.call(lambda client: _linked_code(client, name, bundle)):
             _say_broken(broken_links(name, programs), broken_messages(name, programs))
+
+
+def say_warnings(warnings: Iterable[str]) -> None:
+    """Print warnings about code."""
+    for warning in warnings:
+        say(warning, "yellow")
 
 
 def _warnings(program: Program) -> list[str]:

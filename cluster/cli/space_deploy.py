@@ -8,13 +8,14 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from cluster.cli.deploy_edition import Agreed, agree
 from cluster.cli.output import changing, if_json, in_terminal, print_json, say, styled, wants_json
 from cluster.cli.reach import Cluster
 from cluster.cli.space import SpaceName, checked_space
-from cluster.cli.space_check import check_code, say_doubts
+from cluster.cli.space_check import check_code, say_doubts, say_warnings
 from cluster.client import Client
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
-from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, format_of, from_path
+from cluster.documents.deploy.bundle import Bundle, classes_as_typed, code_hash, from_path
 from cluster.errors import Applied, ClusterError, CodeMissing, InvalidBundle, OutcomeUnknown, Unavailable, UnknownSpace
 from cluster.overview.rows import row_of
 from cluster.typescript.building import build, is_typescript
@@ -85,6 +86,9 @@ def deploy(
     Each document is upgraded on its next use by one logged command. The code is rejected, with a list of findings, if it might
     be nondeterministic or if a changed field has no upgrade hook.
 
+    The code runs in the edition that it pins. Without a pin, a space keeps its edition, and a new space gets the newest one
+    that the cluster supports.
+
     The command asks for confirmation if the new code removes a field that holds data, or removes a name that clients can read.
     Without a terminal, dropping data requires --drop-fields. To keep the data of a renamed field, declare its old name with
     `was`.
@@ -110,18 +114,20 @@ def deploy(
     checked_space(name)
     chosen = plan_of(plan)
     files = read_bundle(file)
-    bundle, was = files.encode(), ".was()" if is_typescript(file) else "was="
+    was = ".was()" if is_typescript(file) else "was="
+    order: dict[str, Any] = {"space": name, "force": force}
     with classes_as_typed(file):
         if check:
-            return check_code(name, bundle, sample, force, cluster)
-        order = {"space": name, "bundle": bundle, "plan": chosen, "force": force, "hosts": hosts or []}
-        judged = call_deploy(cluster, **order, drop_fields=drop_fields, check_only=True)
-        agreed = may_drop(judged, drop_fields, force, was)
-        answer = call_deploy(cluster, **order, drop_fields=agreed)
+            return check_code(name, checked(cluster, files, order), sample, cluster)
+        order |= {"plan": chosen, "hosts": hosts or []}
+        agreed = checked(cluster, files, order | {"drop_fields": drop_fields})
+        bundle, judged, warnings = agreed.bundle, agreed.dry_run, list(agreed.warnings())
+        say_warnings(warnings)
+        answer = call_deploy(cluster, **order, bundle=bundle, drop_fields=may_drop(judged, drop_fields, force, was))
     row = {**row_of(answer.space), "changed": answer.changed, "fields_dropped": list(answer.fields_dropped)}
     urls = [url for host in hosts or () for url in urls_of(cluster, host.lower())]
     if wants_json():
-        print_json({**row, "warnings": list(judged.warnings), "urls": urls})
+        print_json({**row, "edition": agreed.edition, "warnings": [*judged.warnings, *warnings], "urls": urls})
         return Exit.DONE
     if answer.changed:
         whom = "" if not chosen else f" for {plan}"
@@ -135,9 +141,6 @@ def deploy(
         say(f"try      moot space show {name}; moot doc create {name}/KEY", "dim")
     else:
         say(f"{name} already runs this code ({row['code_hash'][:12]})")
-        deployed = cluster.ask("GetBundle", code_hash=answer.space.code_hash).bundle
-        if format_of(deployed) != format_of(bundle):
-            say("it keeps the semantics of the release that deployed it; increase its version to use the current ones", "dim")
     say_urls(cluster, urls)
     return Exit.DONE
 
@@ -169,6 +172,11 @@ def _router_port(cluster: Cluster) -> int:
     """Return the plain HTTP port of a running local router, or 0."""
     local = cluster.way.local
     return next((each.http_port for each in local.routers if local.process(each)), 0) if local else 0
+
+
+def checked(cluster: Cluster, files: Bundle, order: dict[str, Any]) -> Agreed:
+    """Have the cluster check a deployment, in the edition that the code gets there. order: the other fields of the request."""
+    return agree(cluster, order["space"], files, lambda bundle: call_deploy(cluster, **order, bundle=bundle, check_only=True))
 
 
 def call_deploy(cluster: Cluster, **fields: Any) -> Any:

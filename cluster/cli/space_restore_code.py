@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
+from cluster.cli.deploy_edition import load
 from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, run
 from cluster.cli.space_deploy import CodePath, read_bundle
 from cluster.documents.deploy.bundle import FORMAT, FORMAT_MIN
-from cluster.documents.deploy.loader import BundleLoader
 from cluster.errors import InvalidBundle
 from cluster.overview.restore_code import restore_bundles
 
@@ -29,8 +29,13 @@ def restore_code(cluster: Cluster, file: CodePath) -> None:
 
     bundles = [read_bundle(file)]
     with suppress(InvalidBundle):  # this release may reject code that an earlier one accepted
-        bundles += [each for each, _ in each_class(bundles[0], lambda one: BundleLoader().load(one.encode()))]
-    candidates = (replace(bundle, format=each).encode() for bundle in bundles for each in range(FORMAT_MIN, FORMAT + 1))
+        bundles += [each.bundle for each in each_class(bundles[0], load)]
+    candidates = (
+        replace(bundle.pinned(pin), format=format).encode()
+        for bundle in bundles
+        for format in range(FORMAT_MIN, FORMAT + 1)
+        for pin in (None, format)
+    )
     restored = [each.hex() for each in run(restore_bundles(cluster.places, candidates))]
     if_json({"restored": restored})
     say(f"restored {', '.join(each[:12] for each in restored)}" if restored else "no code is lost", hint="moot status")

@@ -9,12 +9,13 @@ from typing import Annotated, Any
 
 import typer
 
+from cluster.cli.deploy_edition import load
 from cluster.cli.output import command, json_text, named_file, print_json, say, wants_json
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
 from cluster.cli.space_deploy import read_bundle
 from cluster.cli.tables import visible
-from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.edition_choice import choose
 
 
 class Format(StrEnum):
@@ -67,8 +68,7 @@ def _read(source: str, space: str, cluster: Cluster) -> tuple[dict[str, Any], st
     """Return the schema and the space name."""
     if not {".", "/", ":"}.isdisjoint(source):
         path = Path(source)
-        bundle = read_bundle(path)
-        return BundleLoader().load(bundle.encode()).schema(), checked_space(space) if space else path.absolute().stem
+        return choose(read_bundle(path), load).program.schema(), checked_space(space) if space else path.absolute().stem
 
     found: dict[str, Any] = json.loads(cluster.ask("GetSpace", space=checked_space(source)).schema)
     return found, source

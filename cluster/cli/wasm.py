@@ -9,6 +9,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from cluster.cli.deploy_edition import load
 from cluster.cli.output import command, if_json, out, say
 from cluster.command_errors import WrongUsage
 from cluster.documents.deploy.bundle import (
@@ -19,7 +20,7 @@ from cluster.documents.deploy.bundle import (
     from_path,
     source_in_typescript,
 )
-from cluster.documents.deploy.loader import BundleLoader
+from cluster.documents.deploy.edition_choice import choose
 from cluster.projects.compilers import build_command, source_of
 from cluster.text_files import json_of
 from cluster.typescript.building import build_command as typescript_command
@@ -93,7 +94,7 @@ def _manifest(folder: Path) -> Path:
 
 def _schema(manifest: Path) -> dict[str, Any]:
     """Load the document's schema. Raises InvalidBundle with all findings."""
-    return BundleLoader().load(from_path(manifest).encode()).schema()
+    return choose(from_path(manifest), load).program.schema()
 
 
 def _told(manifest: Path, more: dict[str, Any]) -> None:

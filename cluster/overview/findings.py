@@ -213,11 +213,12 @@ def _secrets(data: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _exposures(exposures: list[dict[str, Any]]) -> Iterator[Finding]:
-    """Report spaces whose code retains a privacy bug of the release that deployed it."""
+    """Report spaces whose edition has a privacy bug that their code may trigger."""
     for space in dict.fromkeys(row["space"] for row in exposures):
         first, *more = [row["what"] for row in exposures if row["space"] == space]
         text = f"space {space} has privacy bugs from an older release: {first}" + (f" (and {len(more)} more)" if more else "")
-        yield _finding("warning", "privacy", text, f"deploy it again, even if it is unchanged: moot space deploy {space} PATH")
+        remedy = f"see what a newer edition changes: moot space check {space}; then pin that edition and deploy again"
+        yield _finding("warning", "privacy", text, remedy)
 
 
 def _expiries(expiries: list[dict[str, Any]], now_ms: int) -> Iterator[Finding]:

@@ -6,6 +6,7 @@ from enum import StrEnum
 from importlib import resources
 from typing import Final, NamedTuple
 
+from cluster.documents.deploy.editions import NEWEST
 from cluster.gateway import npm_package
 from cluster.projects.compilers import INSTALL_JAVASCRIPT, INSTALL_PYTHON
 from cluster.projects.installed_from import requirement
@@ -165,8 +166,9 @@ def guest_files(name: str, lang: Language) -> dict[str, bytes]:
 
 
 def _written(name: str, file: str) -> bytes:
-    """Return a template file with the project name substituted."""
-    return template_text(file).replace("template", name).replace("Template", class_of(name)).encode()
+    """Return a template file with the project name and the edition substituted."""
+    text = template_text(file).replace('"EDITION"', f'"{NEWEST}"')
+    return text.replace("template", name).replace("Template", class_of(name)).encode()
 
 
 def template_text(file: str) -> str:

@@ -25,7 +25,8 @@ from cluster.documents import sent_values
 from cluster.documents.declaration.aggregates import Aggregate
 from cluster.documents.declaration.document import Document
 from cluster.documents.declaration.refusals import made_again
-from cluster.documents.deploy.bundle import decode, from_path, origins
+from cluster.documents.deploy.bundle import Bundle, decode, from_path, origins
+from cluster.documents.deploy.edition_choice import choose
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.deploy.same_code import as_deployed
 from cluster.documents.deploy.spelling import spelt_for
@@ -64,7 +65,7 @@ from cluster.session.operations import Counted, Failure, FeedChange, Found, Kind
 from cluster.shard.system.spaces import version_stands
 from cluster.simulate.connection import Arguments, Connection, Screen
 from cluster.simulate.http import Http
-from cluster.simulate.importing import inside
+from cluster.simulate.importing import inside, local_loader, warn
 from cluster.simulate.node import SimulatedNode
 from cluster.simulate.working import Answering, SimulatedWorkers
 from cluster.storage.files import part_count
@@ -149,10 +150,12 @@ class Simulation:
         self._deliveries = itertools.count(1)
         self.answering: Answering | None = None
         self._program: DocumentProgram | None = None
+        self._restored_format: int | None = None
+        """The format of the code that a history ends with. Unpinned code keeps it, as in the space that the history is from."""
         self.messages: dict[str, str] = {}
         self._refusals: dict[str, type[Exception]]
         if past is not None:
-            self._restore(past, bundle_of(cls)[1])
+            self._restore(past, files_of(cls)[1])
         self.deploy(cls)
         if past is not None:
             self._node.restart()  # a new leader scans for the document's pending work
@@ -170,6 +173,7 @@ class Simulation:
         if live.alive:
             code = bundles[live.code_hash.hex()]
             self._program = BundleLoader(self._settings).load(code, origins(code, root))
+            self._restored_format = self._program.semantics
             self._node.deploy(self.space, code)
 
     def deploy(self, cls: type[Document], *, force: bool = False) -> None:
@@ -180,10 +184,14 @@ class Simulation:
         Raises InvalidBundle, and changes nothing, if the code is not a valid successor of the current code. For example, fields
         may have changed without a new version number, or an upgrade hook may be missing.
         """
-        bundle, root = bundle_of(cls)
+        files, root = files_of(cls)
+        load = local_loader(root, self._settings)
+        choice = choose(files, load, self._restored_format)
+        warn(choice)
+        bundle, program = choice.bundle.encode(), choice.program
         if self._program is not None:
             bundle = as_deployed(bundle, self._node.core.bundle(self._program.code_hash))
-        program = BundleLoader(self._settings).load(bundle, origins(bundle, root))
+            program = load(decode(bundle))
         before = self._program
         if before is not None and before.code_hash != program.code_hash:
             if program.declaration.version == before.declaration.version and not keeps_state(before, program):
@@ -658,7 +666,7 @@ def ended(exported: dict[str, Any]) -> datetime | None:
     return None if latest_ms is None else EPOCH + timedelta(milliseconds=latest_ms)
 
 
-def bundle_of(cls: type[Document]) -> tuple[bytes, Path]:
+def files_of(cls: type[Document]) -> tuple[Bundle, Path]:
     """Return the bundle that defines a class, and its root directory. Raises TypeError if the class has no source file."""
     module = sys.modules.get(cls.__module__)
     source = getattr(module, "__file__", None)
@@ -669,14 +677,14 @@ def bundle_of(cls: type[Document]) -> tuple[bytes, Path]:
         name = inside(cls)
         root = file.parents[name.count(".") + (file.name == "__init__.py")]
         whole = file if root == file.parent else root / name.partition(".")[0]
-        return from_path(whole, entry=f"{name}:{cls.__name__}").encode(), root
+        return from_path(whole, entry=f"{name}:{cls.__name__}"), root
     top = cls.__module__.partition(".")[0]
     if not _imports(file, top):
         if file.name == "__init__.py":  # a single-module package, which may have static files
-            return from_path(file.parent, entry=f"{file.parent.name}:{cls.__name__}").encode(), file.parent.parent
-        return from_path(file, entry=f"{file.stem}:{cls.__name__}").encode(), file.parent
+            return from_path(file.parent, entry=f"{file.parent.name}:{cls.__name__}"), file.parent.parent
+        return from_path(file, entry=f"{file.stem}:{cls.__name__}"), file.parent
     package = Path(str(sys.modules[top].__file__)).parent
-    return from_path(package, entry=f"{cls.__module__}:{cls.__name__}").encode(), package.parent
+    return from_path(package, entry=f"{cls.__module__}:{cls.__name__}"), package.parent
 
 
 def _imports(file: Path, package: str) -> bool:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
+import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from importlib import import_module
@@ -20,7 +21,7 @@ from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import ModuleType
-from typing import Final, TypeVar
+from typing import Any, Final
 
 from cluster.documents.declaration.document import Document
 from cluster.documents.deploy.bundle import (
@@ -32,16 +33,18 @@ from cluster.documents.deploy.bundle import (
     origins,
     split_class,
 )
+from cluster.documents.deploy.edition_choice import Choice, Loaded, choose
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.runtime import Settings
 from cluster.documents.sandbox.author_types import PREFIX
-from cluster.errors import InvalidBundle, TooLarge
+from cluster.errors import EditionWarning, InvalidBundle, TooLarge
 from cluster.typescript.building import build
 
 _LOADED: Final[dict[Path, DocumentProgram]] = {}
 """The programs loaded by path. They are retained so that their classes keep their identity."""
-
-Loaded = TypeVar("Loaded", bound=DocumentProgram)
+_WARNED: Final[dict[Any, Any]] = {}
+"""The registry in which `warnings` notes what it has already shown."""
 
 
 def load(path: Path | str) -> type[Document]:
@@ -65,15 +68,14 @@ def load(path: Path | str) -> type[Document]:
     return program.declaration.cls
 
 
-def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[tuple[Bundle, Loaded]]:
-    """Return a bundle and its program for each document class in the files, or only for the one that their entry selects.
+def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[Choice[Loaded]]:
+    """Load each document class in the files as for a new space, or only the one that their entry selects.
 
     Raises InvalidBundle or TooLarge.
     """
 
-    def made(entry: str) -> tuple[Bundle, Loaded]:
-        bundle = replace(files, entry=entry)
-        return bundle, program_of(bundle)
+    def made(entry: str) -> Choice[Loaded]:
+        return choose(replace(files, entry=entry), program_of)
 
     try:
         first = made(files.entry)
@@ -82,14 +84,35 @@ def each_class(files: Bundle, program_of: Callable[[Bundle], Loaded]) -> list[tu
         if not classes:
             raise
         first = made(f"{files.entry}:{classes[0]}")
-    declaration = first[1].declaration
+    declaration = first.program.declaration
     others = [cls for cls in declaration.documents if cls is not declaration.cls] if ":" not in files.entry else []
     return [first, *(made(f"{inside(cls)}:{cls.__name__}") for cls in others)]
 
 
 def _loaded(file: Path, entry: str) -> DocumentProgram:
-    bundle = from_path(file, entry=entry).encode()
-    return BundleLoader().load(bundle, origins(bundle, file.parent))
+    return choose(from_path(file, entry=entry), local_loader(file.parent)).program
+
+
+def local_loader(root: Path, settings: Settings | None = None) -> Callable[[Bundle], DocumentProgram]:
+    """Return a function that loads bundles so that tracebacks and breakpoints refer to the author's files under `root`."""
+
+    def load(files: Bundle) -> DocumentProgram:
+        bundle = files.encode()
+        return BundleLoader(settings).load(bundle, origins(bundle, root))
+
+    return load
+
+
+def warn(choice: Choice[DocumentProgram]) -> None:
+    """Issue the warnings about a choice of edition. They never fail a test, even where warnings are errors."""
+    program = choice.program
+    path, line = program.place_of("")
+    file = next((name for name, each in program.files.items() if each == path), path)
+    for message in choice.warnings():
+        try:
+            warnings.warn_explicit(message, EditionWarning, file, line, registry=_WARNED)
+        except EditionWarning:
+            warnings.showwarning(message, EditionWarning, file, line)
 
 
 def inside(cls: type) -> str:

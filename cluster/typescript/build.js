@@ -20,18 +20,20 @@ const LIBRARY = import.meta.dirname;
 const TARGET = "build";
 const MANIFEST = "document.json";
 const PAGE = "static/index.html";
+/** The first edition with TypeScript. Its nodes neither count rows nor check `safe_integers`. */
+const EARLY_EDITION = "0.3";
 const BEGIN_MS_MAX = 10_000;
 /** What nodes can run, and what browsers can. */
 const NODE = "es2023", BROWSER = "es2022";
 
-async function build(folder) {
+async function build(folder, edition) {
   if (LIBRARY === undefined) throw new Wrong(`TypeScript documents require Node.js 20.11 or later, but this is ${process.version}`);
-  const named = packageOf(folder).moot?.document;
+  const named = packageOf(folder).moot?.document, isEarly = edition === EARLY_EDITION;
   if (typeof named !== "string") throw new Wrong('package.json: no document is specified; add, for example, "moot": {"document": "tally.ts"}');
   if (!existsSync(join(folder, named))) throw new Wrong(`package.json: the document file ${named} does not exist`);
   const bundle = await bundler(folder), stem = basename(named, extname(named)), program = `${stem}.js`;
   const made = async (others) => {
-    const { text, map } = await compiled(bundle, join(folder, named), others, program);
+    const { text, map } = await compiled(bundle, join(folder, named), others, program, isEarly);
     const places = new Places(join(folder, TARGET), program, map);
     return { text, map, places, ...evaluated(text, program, places) };
   };
@@ -43,7 +45,7 @@ async function build(folder) {
     ...(text.includes('mootRead("-zone"') && { time_zones: true }), // esbuild drops zones.js unless the document uses it
     ...(existsSync(join(folder, PAGE)) && { page: PAGE }),
   });
-  const written = `${JSON.stringify(manifest, null, 2)}\n`;
+  const written = `${JSON.stringify(manifest, (key, value) => (isEarly && key === "safe_integers" && Array.isArray(value) ? undefined : value), 2)}\n`;
   replace(join(folder, TARGET), new Map([
     ...(await staticFiles(bundle, folder)),
     [program, text],
@@ -108,7 +110,7 @@ function imported(module, places) {
 }
 
 /** The program as one script, whose value is the function that nodes call, and its source map. */
-async function compiled(bundle, source, others, program) {
+async function compiled(bundle, source, others, program, isEarly) {
   const imports = others.map(({ file }, at) => `import * as other${at} from ${JSON.stringify(file)};`);
   const contents = `import { handler } from "./handle.js";
     import * as module from ${JSON.stringify(source)};
@@ -124,7 +126,8 @@ async function compiled(bundle, source, others, program) {
     sourcemap: "external",
   };
   const output = async (callsIt) => {
-    const { outputFiles } = await bundle({ ...options, define: { "globalThis.mootCallsHasOwnProperty": `${callsIt}` } });
+    const define = { "globalThis.mootCallsHasOwnProperty": `${callsIt}`, "globalThis.mootIsEarlyEdition": `${isEarly}` };
+    const { outputFiles } = await bundle({ ...options, define });
     const [map, text] = ["map", "js"].map((suffix) => outputFiles.find(({ path }) => path.endsWith(`.${suffix}`)).text);
     return { text, map: JSON.parse(map) };
   };
@@ -201,7 +204,7 @@ function replace(target, files) {
 }
 
 try {
-  await build(realpathSync(process.argv[2] ?? "."));
+  await build(realpathSync(process.argv[2] ?? "."), process.argv[3]);
 } catch (error) {
   if (error.syscall !== undefined) console.error(`the build must be able to read the project and write to its ${TARGET}/ directory: ${error.message}`);
   else if (!(error instanceof Wrong)) throw error;

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.documents.deploy.bundle import source_in_typescript
+from cluster.documents.deploy.editions import EDITIONS, pin_of_project
 from cluster.errors import InvalidBundle
 
 SCRIPT: Final = Path("node_modules", "moot-client", "document", "build.js")
@@ -26,7 +27,8 @@ def build_command(project: Path) -> list[str]:
     script = next((place / SCRIPT for place in (here, *here.parents) if (place / SCRIPT).is_file()), None)
     if script is None:
         raise InvalidBundle(f"the packages of {project} are not installed: npm install")
-    return ["node", str(script), str(project)]
+    pin = pin_of_project(project)
+    return ["node", str(script), str(project), *([EDITIONS[pin]] if pin else [])]
 
 
 def build(path: Path) -> None:

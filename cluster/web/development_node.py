@@ -37,7 +37,7 @@ from cluster.simulate.connection import Arguments, Connection
 from cluster.simulate.document import space_of
 from cluster.simulate.node import SimulatedNode, to_stdout
 from cluster.storage.files import part_count
-from cluster.web.saved_code import SavedProgram, SavingLoader, deployments, read_files
+from cluster.web.saved_code import SavedProgram, SavingLoader, as_save, deployments, read_files
 from cluster.web.viewer import Viewer, error_body, shown_asks
 
 SPACE: Final = "dev"
@@ -136,7 +136,8 @@ class DevelopmentNode:
         number = self.saves + 1
         self.needs_fresh_start = False
         try:
-            made = deployments(self._loader, files, number)
+            choices = deployments(self._loader, files, number)
+            made = [(as_save(each.bundle, number), each.program) for each in choices]
             spaces = spaces_of([program.declaration.cls for _, program in made], self._spaces)
             self.needs_fresh_start = True
             for space, (_, program) in zip(spaces, made, strict=True):
@@ -152,6 +153,8 @@ class DevelopmentNode:
         self._spaces = spaces
         self._programs |= {space: program for space, (_, program) in zip(spaces, made, strict=True)}
         self.findings = ""
+        for warning in dict.fromkeys(warning for each in choices for warning in each.warnings()):
+            self._on_print(f"warning: {warning}\n")
         self.settle()
         return True
 

@@ -16,6 +16,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from cluster.documents.deploy.bundle import Bundle, decode, from_path
+from cluster.documents.deploy.edition_choice import Choice
 from cluster.documents.deploy.loader import BundleLoader, Loadable
 from cluster.documents.deploy.project_spaces import check_distinct, space_paths
 from cluster.documents.execution.program import DocumentProgram
@@ -67,10 +68,10 @@ class SavingLoader(BundleLoader):
         return program
 
 
-def deployments(loader: SavingLoader, files: Mapping[Path, Bundle], number: int) -> list[tuple[bytes, SavedProgram]]:
-    """Return the bundles to deploy for a save, with their programs. Raises InvalidBundle or TooLarge."""
+def deployments(loader: SavingLoader, files: Mapping[Path, Bundle], number: int) -> list[Choice[SavedProgram]]:
+    """Load each document class of a save. Raises InvalidBundle or TooLarge."""
     made = {path: each_class(bundle, lambda one: loader.load(as_save(one, number))) for path, bundle in files.items()}
     check_distinct(
-        (space, path) for path in made for space in sorted({space_of(program.declaration.cls) for _, program in made[path]})
+        (space, path) for path in made for space in sorted({space_of(each.program.declaration.cls) for each in made[path]})
     )
-    return [(as_save(bundle, number), program) for classes in made.values() for bundle, program in classes]
+    return [choice for classes in made.values() for choice in classes]

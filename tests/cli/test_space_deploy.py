@@ -121,6 +121,7 @@ async def test_a_deployment_asks_before_it_drops_values(
     told = 'note.py:8: upgrade: title was removed, but documents hold values in it; write was="title" on headline'
     judged = {"space": space, "changed": True, "fields_dropped": ["title"], "warnings": [told]}
     node.answers["DeploySpace"] = [judged]
+    node.answers["GetSpace"] = [UnknownSpace("no such space")]
     deploy = ("space", "deploy", "note", "note.py")
     refused = await typed(node, tmp_path, *deploy)
     assert (refused.code, told in refused.err, "--drop-fields" in refused.err) == (Exit.REFUSED, True, True)
@@ -218,9 +219,7 @@ async def test_a_refusal_names_classes_as_they_can_be_typed(node: ScriptedNode, 
     file.parent.mkdir(parents=True)
     classes = "".join(f"class {each}(Document):\n    gate = anyone\n" for each in ("Table", "Chair"))
     file.write_text(f"from cluster import Document, anyone\n{classes}")
-    with pytest.raises(InvalidBundle) as refused:
-        BundleLoader().load(from_path(tmp_path / "tests" / name).encode())
-    node.answers["DeploySpace"] = [refused.value]
+    node.answers["GetSpace"] = [UnknownSpace("no such space")]
     told = await typed(node, tmp_path, "space", "deploy", "game", f"tests/{name}")
     assert f"deploy tests/{name}:Table or tests/{name}:Chair" in told.err, told.err
     node.answers["DeploySpace"] = [{"space": {"name": "game", "code_hash": b"1"}, "changed": True}]
@@ -281,6 +280,7 @@ async def test_a_deployment_whose_answer_is_lost_is_repeated_unless_newer_code_c
     answer = {"space": newest, "changed": False}
     node.answers["DeploySpace"] = [answer, OutcomeUnknown(), answer]  # the first one is a check
     node.answers["GetSpace"] = [{"space": newest, "timeline": [{"code_hash": ours}, {"code_hash": newest["code_hash"]}]}]
+    node.answers["GetBundle"] = [{"bundle": from_path(tmp_path / "person.py").encode()}]
     deployed = await typed(node, tmp_path, "space", "deploy", "person", "person.py", "--json")
     assert deployed.code == (Exit.UNKNOWN if replaced else Exit.DONE), deployed.err
     assert len(node.asked("DeploySpace")) == (2 if replaced else 3)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import textwrap
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +21,8 @@ from tests.counting import count_lines
 def loaded(
     source: str, settings: Settings | None = None, *, name: str = "document", entry: str = "", format: int = bundle.FORMAT
 ) -> DocumentProgram:
-    """The program of a source, as a node loads it."""
-    return BundleLoader(settings).load(replace(bundle.from_source(source, name=name, entry=entry), format=format).encode())
+    """The program of a source that pins its edition, as a node loads it."""
+    return BundleLoader(settings).load(bundle.from_source(source, name=name, entry=entry).pinned(format).encode())
 
 
 def loaded_from(path: Path, settings: Settings | None = None) -> DocumentProgram:

@@ -13,7 +13,7 @@ from cluster.errors import PermissionDenied
 from cluster.ids import DocumentId, Principal
 from cluster.overview.next_steps import next_step
 from cluster.session.operations import Kind
-from cluster.simulate.document import bundle_of
+from cluster.simulate.document import files_of
 from cluster.simulate.importing import load
 from cluster.web.development_node import DevelopmentNode
 
@@ -103,7 +103,7 @@ def test_the_line_is_among_the_errors(file: Path, what: str, policy: str, denied
 
 def test_the_line_is_told_once_for_a_crowd_that_adds(file: Path) -> None:
     cls = load(file)
-    program = BundleLoader().load(bundle_of(cls)[0])
+    program = BundleLoader().load(files_of(cls)[0].encode())
     stage = program.new(DocumentId("stage", "main"))
     additions = encode_additions(Additions("claps", {"ann@acme": 1, "ben@acme": 2}))
     for index, (channel, payload) in enumerate(

@@ -11,8 +11,8 @@ import cluster
 from cluster.overview.calls import ask_one
 from cluster.overview.status import overview_data
 from tests.seeds import share
+from tests.upgrade.mixed_cluster import MixedCluster
 from tests.upgrade.release import Release, packed
-from tests.upgrade.test_rolling_upgrade import MixedCluster
 
 pytestmark = pytest.mark.slow
 

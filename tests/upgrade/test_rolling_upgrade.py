@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -16,11 +15,10 @@ from chaos.live.processes import LiveCluster, until
 from cluster.client import Client
 from cluster.documents.deploy.bundle import FORMAT
 from cluster.errors import InvalidBundle
-from cluster.local import launcher
-from cluster.local.local_cluster import LocalNode
 from cluster.overview.status import overview_data
 from tests.end_to_end.clusters import soon
 from tests.seeds import share
+from tests.upgrade.mixed_cluster import MixedCluster
 from tests.upgrade.record import samples_of
 from tests.upgrade.release import Release, packed
 
@@ -31,43 +29,6 @@ KEYS = ["first"]
 DOCUMENTS = (("ledger", KEYS[0]), ("showcase", "vitrine"))
 REMINDED_AFTER_MS = 700
 """So that alarms ring on other nodes, and other releases, than they were set on."""
-CALL_WAS_GONE = "grpc._cython.cygrpc: ExecuteBatchError raised in core by servicer method"
-"""The server of grpcio logs this if a call breaks just before it sends the status. Only earlier releases run that server."""
-
-
-class MixedCluster(LiveCluster):
-    """Nodes of two releases. code: the folder with the code of the next node that starts; None for today's."""
-
-    code: Path | None = None
-    patch: pytest.MonkeyPatch
-
-    def link(self, node: LocalNode) -> None:
-        """Have the node run `code` when it starts: Python looks for modules first in the folder where a process starts."""
-        link = self.local.directory(node) / "cluster"
-        link.unlink(missing_ok=True)
-        self.patch.setattr(launcher, "SUPPORTED", self.code is None)  # a copy of a process would have today's code
-        if self.code is not None:
-            link.symlink_to(self.code / "cluster")
-
-    def start_all(self) -> None:
-        for node in self.nodes:
-            self.link(node)
-            self.local.start(node)
-
-    def errors(self, node: LocalNode) -> list[str]:
-        """The errors that the node has logged, on whatever release it ran."""
-        lines = self.local.log_path(node).read_text().splitlines()
-        return [line for line in lines if " ERROR " in line and CALL_WAS_GONE not in line]
-
-    async def restart_each(self, nodes: Sequence[LocalNode], code: Path | None, load: Load) -> None:
-        """Restart nodes on other code, one after the other."""
-        self.code = code
-        for node in nodes:
-            assert await asyncio.to_thread(self.local.stop, node), "it hands over its shards and ends"
-            self.link(node)
-            self.local.start(node)
-            await self.healthy()
-            await load.flows()
 
 
 async def remind(client: Client, key: str, promised: list[int]) -> None:

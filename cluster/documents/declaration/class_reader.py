@@ -89,13 +89,16 @@ def read_class(
     aggregates: tuple[type[Aggregate], ...],
     semantics: int,
     source_of: Callable[[type], ClassSource],
+    on_doubt: Callable[[tuple[object, str, str, str]], None] | None = None,
 ) -> Declaration:
     """Read a document class and make it immutable. Raises InvalidDeclaration with all findings.
 
     semantics: the runtime version of its code (see meter.py).
     source_of: looks up the source of a class in the bundle.
+    on_doubt: receives the findings of heuristics. Without it, they reject the class like any other finding.
     """
     reader = _ClassReader(cls, semantics, source_of)
+    reader.on_doubt = on_doubt
     reader.declaration.events = events
     reader.read(refusals)
     reader.read_aggregates(aggregates)
@@ -116,6 +119,7 @@ class _ClassReader:
     def __init__(self, cls: type[Document], semantics: int, source_of: Callable[[type], ClassSource]) -> None:
         self.declaration = Declaration(cls, cls._moot_version, semantics)
         self.findings: list[tuple[object, str, str, str]] = []
+        self.on_doubt: Callable[[tuple[object, str, str, str]], None] | None = None
         self._cls = cls
         self._source_of = source_of
         self._link_handlers: list[tuple[object, Channel]] = []
@@ -139,7 +143,7 @@ class _ClassReader:
         return policy
 
     def _report(self, code: str, problem: Problem) -> None:
-        """Record a problem as a warning or an error.
+        """Record the finding of a heuristic as a warning or an error.
 
         Older code must still load, so `moot status` reports its errors instead.
         """
@@ -150,6 +154,8 @@ class _ClassReader:
         elif self.declaration.semantics < RESOLVING_SEMANTICS:
             if problem.reason not in self.declaration.exposures:
                 self.declaration.exposures.append(problem.reason)
+        elif self.on_doubt is not None:
+            self.on_doubt(finding)
         elif finding not in self.findings:
             self._refuse(*finding)
 

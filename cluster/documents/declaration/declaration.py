@@ -24,6 +24,7 @@ from cluster.documents.state import Event, FieldSpec, Record, Refused
 from cluster.documents.views.parts import Source
 
 if TYPE_CHECKING:
+    from cluster.documents.deploy.findings import Finding
     from cluster.documents.handlers.flows import FlowDeclaration, StepDeclaration
 
 NO_CONSTRUCT: Final = Channel(CONSTRUCT_CHANNEL, do_nothing, (), None)
@@ -114,7 +115,13 @@ class Declaration:
     warnings: list[tuple[str, str]] = field(default_factory=list)
     """(member, message) for each member that cannot work or is probably a mistake. The rest of the class works."""
     exposures: list[str] = field(default_factory=list)
-    """Possible data exposures in code of formats 1 to 3, which must replay unchanged. Only a new deployment removes them."""
+    """Possible data exposures in code of formats 1 to 3, which must replay unchanged. A later edition removes them."""
+    ignored_markers: list[Finding] = field(default_factory=list)
+    """The markers without effect, if one should hide data. Such code of formats 1 to 3 loads, but is not deployed again."""
+    is_strict: bool = True
+    """Whether heuristics reject the code (see `Bundle.is_strict`)."""
+    doubts: list[str] = field(default_factory=list)
+    """The findings of those heuristics in code of format 5 or later that they do not reject."""
 
     @property
     def handlers(self) -> frozenset[str]:

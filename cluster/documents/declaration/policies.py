@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from cluster.documents.declaration.document import anyone, is_policy, marks_of
-from cluster.documents.declaration.policy_signatures import underlying, wrong_parameters, wrong_self
+from cluster.documents.declaration.policy_signatures import is_from_mixin, underlying, wrong_parameters, wrong_self
 from cluster.documents.state import FieldOptions, Record
 
 Policy = Callable[..., bool]
@@ -54,8 +54,8 @@ class Problem(NamedTuple):
     """A deployment finding for a declaration that appears to restrict access to data but does not.
 
     where: the class and the name of its member.
-    refuses: whether the deployment is rejected. It is False if the declaration may be intentional, in which case this is only a
-    warning.
+    refuses: whether strict code is rejected (see `Bundle.is_strict`). It is False if the declaration may well be intentional,
+    in which case this is only a warning.
     """
 
     where: tuple[type, str]
@@ -89,8 +89,11 @@ def resolve_policy(cls: type, named: Policy, semantics: int, owner: type | None 
     if not inspect.isfunction(named):  # code of format 1 may name any value
         return Resolved(named)
     holder = holder_of(cls, named)
-    if misuse := wrong_parameters(named) or (None if holder else wrong_self(named, cls)):
-        return Resolved(NOBODY, Problem((holder or owner or cls, named.__name__), *misuse))
+    where = (holder or owner or cls, named.__name__)
+    if misuse := wrong_parameters(named):
+        return Resolved(NOBODY, Problem(where, *misuse))
+    if holder is None and (misuse := wrong_self(named, cls)):
+        return Resolved(named if is_from_mixin(named) else NOBODY, Problem(where, *misuse))
     resolved = _overridden(cls, named, semantics, owner, role)
     if resolved.problem is None and role and (rival := _unmarked_rival(cls, named, resolved.policy, role)):
         reason = f"{role} is not marked as the {role}, so {named.__name__} would be used instead"

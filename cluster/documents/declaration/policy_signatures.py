@@ -45,7 +45,7 @@ def wrong_parameters(policy: Callable[..., bool]) -> tuple[str, str] | None:
 def wrong_self(policy: Callable[..., bool], cls: type) -> tuple[str, str] | None:
     """Return (reason, fix) if a policy that is defined outside `cls` cannot run on its instances."""
     function = underlying(policy)
-    home = _look_up(function.__qualname__.rpartition(".")[0], function.__globals__)
+    home = _home(function)
     if not isinstance(home, type) or issubclass(cls, home) or not _reads_self(function):
         return None
     users = list(_family(home))
@@ -57,6 +57,17 @@ def wrong_self(policy: Callable[..., bool], cls: type) -> tuple[str, str] | None
         is_foreign = any(issubclass(user, Record) for user in users) and not any(issubclass(user, Document) for user in users)
         instead = "write a policy of the document, which may take (self, row, who) or (self, event, who)"
     return (f"{function.__qualname__} would run with a {cls.__name__} as `self`", instead) if is_foreign else None
+
+
+def is_from_mixin(policy: Callable[..., bool]) -> bool:
+    """Whether a policy is defined in a plain class. It may then be meant for any `self` that has the fields that it reads."""
+    home = _home(underlying(policy))
+    return isinstance(home, type) and not issubclass(home, Document | Record)
+
+
+def _home(function: Callable[..., Any]) -> object:
+    """Return the class whose body defines a function, or None."""
+    return _look_up(function.__qualname__.rpartition(".")[0], function.__globals__)
 
 
 def underlying(policy: Callable[..., Any]) -> Callable[..., Any]:

@@ -28,13 +28,17 @@ Helpers of these stages:
     mutable_globals.py    detects module-level state that could change between commands
     immutable_records.py  identifies records that are never mutated and may therefore be aliased in the state
     unstored.py           identifies mutations of records that are not yet part of the state
-    shared_arguments.py   rejects flows that expect to see another flow's changes to its copy of an argument
+    shared_arguments.py   detects flows that expect to see another flow's changes to its copy of an argument
     stored_twice.py       rejects handlers that would store one object in two places of the state
     subclasses.py         rejects code that stores a record in a field of its base class
     used_names.py         attributes refusals and events to the document classes that use them
 
 Checks that run when a program is deployed to a space:
 
+    editions.py           names the bundle formats, and finds the pin of a project
+    edition_choice.py     chooses the edition of a deployment
+    edition_changes.py    the changes between editions, and the lines that each affects
+    record_strings.py     finds conversions of records with hidden fields to strings
     same_code.py          detects a redeployment of unchanged code
     filled_fields.py      finds the fields that an upgrade may fill
     version_check.py      checks that a new version is compatible with the deployed ones

@@ -53,6 +53,7 @@ class Analysis:
     origins: the author's local files, keyed by their paths in the bundle.
     findings: the deployment errors. If there are any, the code that caused them is removed, and only the bundle's remaining
     declarations are executed (see outline.py).
+    doubts: the findings of heuristics, unless they are among the errors (see `Bundle.is_strict`).
     trees: the syntax trees for the checks, by module name. In these trees, flows are plain functions. Flows are rewritten into
     resumable functions only in `code`.
     code: the code object of each module, or the error to raise when it is executed.
@@ -69,6 +70,7 @@ class Analysis:
     wanted: str
     origins: Mapping[str, str]
     findings: list[Finding]
+    doubts: list[Finding]
     trees: Mapping[str, ast.Module]
     code: Mapping[str, CodeType | Exception]
     named: Mapping[str, set[str]]
@@ -123,8 +125,10 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
     for name, path, _ in files:
         if name in trees:
             findings += lint(trees[name], path)
+    doubts: list[Finding] = []
     if bundle.format >= 4:
-        findings += [found for name, tree in flows.items() for found in shared_arguments(tree, paths[name])]
+        shared = [found for name, tree in flows.items() for found in shared_arguments(tree, paths[name])]
+        (findings if bundle.is_strict else doubts).extend(shared)
     if flows:
         findings += _lowered(flows, trees, paths)
     newer = bundle.format >= 2
@@ -159,6 +163,7 @@ def analyse(data: bytes, origins: Mapping[str, str] = MappingProxyType({})) -> A
         wanted=wanted,
         origins=origins,
         findings=findings,
+        doubts=doubts,
         trees=trees,
         code=code,
         named=named,

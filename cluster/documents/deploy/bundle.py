@@ -11,9 +11,9 @@ import hashlib
 import os
 import re
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -21,6 +21,7 @@ import msgspec
 
 from cluster.decoding import UNDECODABLE
 from cluster.documents.deploy import vendoring
+from cluster.documents.deploy.editions import EDITIONS, pin_in_source, pin_of_project
 from cluster.documents.deploy.project_files import is_authors
 from cluster.documents.deploy.vendoring import module_name
 from cluster.documents.http.static_files import STATIC, is_static
@@ -34,7 +35,7 @@ from cluster.errors import InvalidBundle, TooLarge
 from cluster.text_files import MARKS, InvalidToml, json_of, toml_of, utf8_of
 
 FORMAT: Final = SEMANTICS
-"""The format of new bundles. All formats have the same layout; the number selects the runtime version of the code."""
+"""The newest bundle format. All formats have the same layout; the number selects the edition of the code (editions.py)."""
 FORMAT_MIN: Final = 1
 FILES_MAX: Final = 1_000
 PATH_BYTES_MAX: Final = 512
@@ -45,6 +46,8 @@ CODE_HASH_BYTES: Final = 32
 MANIFEST: Final = "document.json"
 """The file that marks a directory as a WebAssembly document."""
 PACKAGE_JSON: Final = "package.json"
+PIN_FILE: Final = "moot-edition"
+"""The file that marks a bundle whose author has pinned its edition. It makes a changed pin changed code for every release."""
 
 _PYTHON_PATH = re.compile(r"(?:[A-Za-z_][A-Za-z0-9_]*/)*[A-Za-z_][A-Za-z0-9_]*\.py\Z")
 _NEVER_BESIDE: Final = sys.stdlib_module_names | {"", "cluster"}
@@ -83,6 +86,33 @@ class Bundle:
         if len(data) > BUNDLE_BYTES_MAX:
             raise TooLarge(f"the bundle has {len(data)} bytes, at most {BUNDLE_BYTES_MAX} are allowed")
         return data
+
+    def pinned(self, format: int | None) -> Bundle:
+        """Return this bundle with a pin to a format, or without a pin if that is None."""
+        files = {path: content for path, content in self.files if path != PIN_FILE}
+        if format is not None:
+            files[PIN_FILE] = EDITIONS[format].encode()
+        return replace(self, files=tuple(sorted(files.items())), format=format or self.format)
+
+    def with_own_pin(self, otherwise: Callable[[], int | None] = lambda: None) -> Bundle:
+        """Apply the pin in a comment of the entry module, or else that of `otherwise`. Raises InvalidBundle."""
+        entry = self.entry.partition(":")[0]
+        sources = [(path, source) for name, path, source in self.modules() if name == entry]
+        own = next(filter(None, (pin_in_source(source, path) for path, source in sources)), None)
+        return self.pinned(own or otherwise())
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether the author has chosen the format. Otherwise edition_choice.py chooses it at deployment."""
+        return any(path == PIN_FILE for path, _ in self.files)
+
+    @property
+    def is_strict(self) -> bool:
+        """Whether the heuristics of release 0.4 reject this code, instead of warning about it.
+
+        Nodes of that release apply them to all code of format 4.
+        """
+        return self.format == 4 or (self.format > 4 and self.is_pinned)
 
     @property
     def manifest(self) -> str:
@@ -136,7 +166,7 @@ def code_hash(data: bytes) -> bytes:
 
 def from_source(source: str, *, name: str = "document", entry: str = "") -> Bundle:
     """Create a bundle with a single module."""
-    return Bundle(entry or name, _with_zone_rules({f"{name}.py": source.encode()}))
+    return Bundle(entry or name, _with_zone_rules({f"{name}.py": source.encode()})).with_own_pin()
 
 
 def from_path(path: Path, *, entry: str = "") -> Bundle:
@@ -149,6 +179,8 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
     files, caches, tests and worker modules. Its __init__.py stands for the package. For a project directory, `[tool.moot]
     document` in its pyproject.toml names the file or package, and optionally a class.
 
+    The bundle has the format that the code pins (see editions.py), or else the newest.
+
     Raises InvalidBundle or TooLarge, or OSError if the files cannot be read.
     """
     path, cls = document_and_class(path)
@@ -159,10 +191,12 @@ def from_path(path: Path, *, entry: str = "") -> Bundle:
         if kind not in (".py", ".json"):
             raise InvalidBundle(f"{path} does not have a .py extension: rename it to {path.stem.partition('.')[0]}.py")
         found = _with_module(path) if kind == ".json" else _with_helpers(path)
-        return Bundle(entry or f"{path.stem}{cls}", _with_zone_rules(found))
-    found = _files(path, PurePosixPath(path.name))
-    found |= vendoring.vendored(vendoring.requirements(path), found)
-    return Bundle(entry or f"{path.name}{cls}", _with_zone_rules(found))
+        entry = entry or f"{path.stem}{cls}"
+    else:
+        found = _files(path, PurePosixPath(path.name))
+        found |= vendoring.vendored(vendoring.requirements(path), found)
+        entry = entry or f"{path.name}{cls}"
+    return Bundle(entry, _with_zone_rules(found)).with_own_pin(lambda: pin_of_project(path))
 
 
 def _with_zone_rules(files: dict[str, bytes]) -> tuple[tuple[str, bytes], ...]:

@@ -3,8 +3,9 @@
 The check fails closed. Instead of listing the invalid places for a marker, it requires every marker that a bundle creates to be
 the value of a document or record field (see state/census.py).
 
-These findings cause new code to be rejected. Code of formats 1 to 3 must still load and replay, so its records apply the
-intended visibility only in views (`RecordType.narrowed`), and `moot status` reports the findings.
+A marker that fails to hide data is rejected in every edition. The other findings come from heuristics, and reject only strict
+code (`Bundle.is_strict`). Code of formats 1 to 3 must still load and replay, so its records apply the intended visibility only
+in views (`RecordType.narrowed`), and `moot status` reports the findings.
 """
 
 from __future__ import annotations
@@ -46,7 +47,9 @@ class PrivacyCheck:
         self._modules = modules
         self._census = census
         self._semantics = semantics
-        self._findings: list[Finding] = []
+        self._misplaced: dict[Finding, FieldOptions] = {}
+        self.doubts: dict[Finding, None] = {}
+        """The findings of heuristics."""
         self.warnings: dict[tuple[str, str], None] = {}
         """For `Declaration.warnings`."""
         self._markers = {id(marker.options) for marker in census.markers}
@@ -61,8 +64,8 @@ class PrivacyCheck:
             for name in record_type.fields:
                 self._settle(record_type, name)
 
-    def findings(self) -> list[Finding]:
-        """Return all findings. Call it after the class is read, because reading it evaluates string annotations."""
+    def ignored_markers(self) -> list[Finding]:
+        """Return the markers without effect. Call it after the class is read, because that evaluates string annotations."""
         files = self._modules.files
         unplaced = [marker for marker in self._census.markers if id(marker.options) not in self._placed]
         places = {(files[marker.file], marker.line) for marker in unplaced if marker.file in files}
@@ -72,7 +75,13 @@ class PrivacyCheck:
             places = {self._place_in(owner) for value, owner in self._census.metadata if _visibility_of(value) is not None}
         if unplaced and not places:
             places = {(min(files.values()), 1)}
-        return [*dict.fromkeys(self._findings), *(Finding(*place, *_IGNORED) for place in places)]
+        return [*self._misplaced, *(Finding(*place, *_IGNORED) for place in places)]
+
+    def loses_hiding_marker(self) -> bool:
+        """Whether one of the `ignored_markers` is meant to hide data, unlike `field.public`."""
+        unplaced = [marker.options for marker in self._census.markers if id(marker.options) not in self._placed]
+        meant = [*unplaced, *self._misplaced.values(), *(value for value, _ in self._census.metadata)]
+        return any(_visibility_of(each) not in (None, "public") for each in meant)
 
     def sender_assignments(self) -> list[Finding]:
         """Find assignments to `ctx.sender`.
@@ -105,7 +114,7 @@ class PrivacyCheck:
             if isinstance(value, FieldOptions):
                 self._placed.add(id(value))
                 if name not in fields:
-                    self._findings.append(Finding(*self._modules.place_of(kind, name), *_IGNORED))
+                    self._misplaced[Finding(*self._modules.place_of(kind, name), *_IGNORED)] = value
 
     def _settle(self, record_type: RecordType, name: str) -> None:
         """Resolve the visibility of a record field."""
@@ -167,7 +176,7 @@ class PrivacyCheck:
         return [(_visibility_of(value), owner) for value, _ in census.metadata]
 
     def _report(self, kind: type, member: str, code: str, reason: str, replacement: str) -> None:
-        self._findings.append(Finding(*self._modules.place_of(kind, member), code, reason, replacement))
+        self.doubts[Finding(*self._modules.place_of(kind, member), code, reason, replacement)] = None
 
     def _annotations_in(self, module: str) -> set[tuple[str, int]]:
         """Return the locations of the annotations in a module that contain a marker."""

@@ -249,7 +249,8 @@ class DocumentFlows:
             running.result = running.flow.function(self._document, ctx, number, running, **given)
         finally:
             ctx.sender = before
-        running.failure = running.failure or running.sharing.lost_change()
+        if self._declaration.is_strict:  # other code may change its copy on purpose, as release 0.3 allowed
+            running.failure = running.failure or running.sharing.lost_change()
         if running.failure is not None:
             self._drop(ctx, running.waits)  # the caller may catch the error, so a rollback cannot be relied on
             raise running.failure

@@ -8,7 +8,6 @@ from typing import Final
 import msgspec
 
 from cluster.access import CLUSTER_AUTHORITY
-from cluster.documents.deploy.bundle import from_path
 from cluster.errors import Applied, ClusterError, InvalidRequest, Unavailable
 from cluster.node.admin import spaces
 from cluster.node.admin.context import AdminContext, Row, list_limit
@@ -26,7 +25,7 @@ async def fund_space(context: AdminContext, request: Row) -> Row:
     if space == ACCOUNTS:
         raise InvalidRequest("the built-in space for accounts cannot have a balance")
     if metadata.find_space(ACCOUNTS) is None:
-        code: Row = {"bundle": from_path(ACCOUNT).encode(), "files": [], "plan": None}
+        code: Row = {"bundle": b"", "files": [{"path": ACCOUNT.name, "content": ACCOUNT.read_bytes()}], "plan": None}
         await spaces.deploy_space(context, {"space": ACCOUNTS, "settings": {}, "force": False, "check_only": False, **code})
     wanted = {name: request[name] for name in ("space", "steps", "daily", "reason")}
     answer = await context.system_document.decide("fund", {**wanted, "limited": not request["unlimited"]})

@@ -18,6 +18,8 @@ from cluster.access import caller_of
 from cluster.core.node_core import NodeCore
 from cluster.documents.declaration.policies import RESOLVING_SEMANTICS
 from cluster.documents.deploy.bundle import MANIFEST, Bundle, decode, format_of
+from cluster.documents.deploy.edition_choice import choose
+from cluster.documents.deploy.editions import EDITIONS
 from cluster.documents.deploy.same_code import as_deployed
 from cluster.documents.deploy.spelling import spelt_for
 from cluster.documents.deploy.version_check import (
@@ -57,6 +59,7 @@ from cluster.shard.system.hosts import AssignHosts
 from cluster.shard.system.parts import PART_BYTES_MAX, PARTS_FORMAT_MIN
 from cluster.shard.system.program import bundle_hash
 from cluster.shard.system.spaces import version_stands
+from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX
 
 FAILED_LISTED_MAX = 100
 WHOLE_BYTES_MAX = 1024 * 1024
@@ -75,12 +78,13 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     metadata = context.core.metadata
     name = request["space"]
     check_unused(name, metadata.current)
-    given = _bundle_of(request)
-    _check_language(context, name, python=not decode(given).manifest)  # before any of the code runs
+    files = _files_of(request)
+    _check_language(context, name, python=not files.manifest)  # before any of the code runs
     plan = _plan_of(request["plan"])
     before = metadata.find_space(name)
     deployed = context.core.bundle(before.code_hash) if before is not None else None
     load = context.code.loader.load
+    given = request["bundle"] or await _in_edition(context, files, deployed)
     bundle = await context.code.run_long(lambda: as_deployed(given, deployed, load))
     _check_releases(context, bundle)
     program = await context.code.run_long(lambda: load(bundle))
@@ -106,6 +110,16 @@ async def deploy_space(context: AdminContext, request: Row) -> Row:
     return {"space": space, "changed": answer["changed"], **told}
 
 
+async def _in_edition(context: AdminContext, files: Bundle, deployed: bytes | None) -> bytes:
+    """Encode the files of a request in the edition that they get in this cluster. An encoded bundle has its edition already."""
+    oldest_peer = min(context.versions().values(), default=PROTOCOL_VERSION_MAX)
+    newest = max(format for format, needed in BUNDLE_PROTOCOL_VERSIONS.items() if needed <= oldest_peer)
+    current = None if deployed is None else format_of(deployed)
+    load = context.code.loader.load
+    choice = await context.code.run_long(lambda: choose(files, lambda each: load(each.encode()), current, newest))
+    return choice.bundle.encode()
+
+
 async def _propose(context: AdminContext, message: Row, bundle: bytes) -> Row:
     """Commit a deployment. A large bundle is first logged in chunks, unless its format must be readable by release 0.1.0."""
     send = context.system_document.send
@@ -127,8 +141,7 @@ def _check_releases(context: AdminContext, bundle: bytes) -> None:
     old = sorted(node for node, version in context.versions().items() if version < needed)
     if old:
         raise InvalidBundle(
-            f"release: {', '.join(old)} cannot run code deployed by this release of `moot`; upgrade all nodes first, or "
-            "deploy with the release of `moot` that they run",
+            f"release: {', '.join(old)} cannot run edition {EDITIONS[format_of(bundle)]}; upgrade all nodes first",
             findings=1,
             first="release",
         )
@@ -422,13 +435,12 @@ def _plan_of(given: Row | None) -> Plan:
     return Plan(tuple(given["keys"]), given["prefix"], 100 if percent is None else int(percent))
 
 
-def _bundle_of(request: Row) -> bytes:
-    """Return a request's bundle, or build one from its files. Raises InvalidRequest."""
-    bundle: bytes = request["bundle"]
-    if bundle:
-        return bundle
+def _files_of(request: Row) -> Bundle:
+    """Decode a request's bundle, or build one from its files. Raises InvalidRequest or InvalidBundle."""
+    if request["bundle"]:
+        return decode(request["bundle"])
     files = tuple(sorted((file["path"], file["content"]) for file in request["files"]))
-    return Bundle(_entry_module(files), files).encode()
+    return Bundle(_entry_module(files), files).with_own_pin()
 
 
 def _entry_module(files: tuple[tuple[str, bytes], ...]) -> str:

@@ -9,6 +9,7 @@ import pytest
 
 from cluster.errors import InvalidRequest
 from cluster.node.admin.upgrade import finish_upgrade
+from cluster.transport.peer_wire import PROTOCOL_VERSION_MAX
 from tests.core.world import tallies
 
 
@@ -23,6 +24,6 @@ async def test_an_upgrade_is_finished_only_when_no_older_node_is_connected():
     with pytest.raises(InvalidRequest, match="older release is running on n2"):
         await finish_upgrade(context, {})
     assert client.node.core.metadata.semantics == 1
-    versions["n2"] = 4
+    versions["n2"] = PROTOCOL_VERSION_MAX
     assert [await finish_upgrade(context, {}) for _ in range(2)] == [{"changed": True}, {"changed": False}]
     assert client.node.core.metadata.semantics == 4

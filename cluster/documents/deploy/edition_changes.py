@@ -1,0 +1,137 @@
+"""The changes between editions that can affect a correct program, each with a search for the lines that it affects.
+
+`moot space check` prints them. Changes that only correct a wrong result are listed in docs/internals/formats.md instead.
+"""
+
+from __future__ import annotations
+
+import ast
+import linecache
+import re
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from cluster.documents.deploy.bundle import Bundle
+from cluster.documents.deploy.record_strings import record_strings
+from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.source import parsed, walk
+from cluster.documents.state import Record
+from cluster.documents.state.record import record_type_of
+from cluster.documents.wasm.loading import module_of
+
+_COUNTS_ROWS: Final = re.compile(rb'storedSize = \(field\) => (false \? .* : )?read\("#"')
+"""The TypeScript library's `table.size`, unless it was built for edition 0.3."""
+
+Place = tuple[str, int]
+"""A file in the bundle, and a line."""
+Search = Callable[[DocumentProgram], Iterable[Place]]
+
+
+class EditionChange(NamedTuple):
+    """One change in behavior.
+
+    since: the first bundle format that has it.
+    is_feature: whether the affected lines load in earlier formats, but fail when they run.
+    before: the earlier behavior, if correct programs exist that need either one. Unpinned code is then warned.
+    """
+
+    since: int
+    what: str
+    search: Search
+    is_feature: bool = False
+    before: str = ""
+
+    def places(self, program: DocumentProgram) -> list[Place]:
+        """Return the lines of a program that the change may affect, in order."""
+        return sorted(set(self.search(program)))
+
+
+def _trees(program: DocumentProgram) -> dict[str, ast.Module]:
+    """Return the syntax trees of a Python program by path. A WebAssembly program has none."""
+    files = {} if program.engine else program.files
+    return {path: parsed("".join(linecache.getlines(file)).encode()) for file, path in files.items()}
+
+
+def _nodes(kinds: type | tuple[type, ...], pattern: str, containing: str = "") -> Search:
+    """Return a search for the syntax nodes of some kinds whose normalized source starts with a pattern.
+
+    containing: a string without which a program need not be parsed.
+    """
+
+    def search(program: DocumentProgram) -> Iterator[Place]:
+        for path, tree in _trees(program).items() if containing in program.text else ():
+            found = [node for node in walk(tree) if isinstance(node, kinds) and re.match(pattern, ast.unparse(node), re.DOTALL)]
+            yield from ((path, getattr(node, "lineno", 1)) for node in found)
+
+    return search
+
+
+def _manifest(pattern: str) -> Search:
+    """Return a search for the WebAssembly programs whose manifest contains a pattern."""
+    return lambda program: [program.place_of("")] if program.engine and re.search(pattern, program.text) else []
+
+
+def _strings_of_records(program: DocumentProgram) -> Iterator[Place]:
+    records = [name for name, cls in program.classes.items() if issubclass(cls, Record) and _has_hidden_fields(cls)]
+    trees = _trees(program) if records else {}
+    for path, tree in trees.items():
+        yield from ((path, line) for line in record_strings(tree, trees.values(), records))
+
+
+def _has_hidden_fields(record: type[Record]) -> bool:
+    try:
+        return any(options.visibility != "public" for options in record_type_of(record).options.values())
+    except (TypeError, ValueError):  # an invalid record that the document does not use
+        return False
+
+
+def _feature(since: int, names: str) -> EditionChange:
+    what = ", ".join(f"`ctx.{name}`" for name in names.split()) + " can be used"
+    return EditionChange(since, what, _nodes(ast.Attribute, rf"ctx\.({'|'.join(names.split())})$"), is_feature=True)
+
+
+CHANGES: Final = (
+    _feature(2, "key due refused send"),
+    EditionChange(2, "a refusal that the handler catches no longer refuses the command", _nodes(ast.ExceptHandler, "")),
+    EditionChange(2, "a `Maybe` has the truth value of its content", _nodes(ast.Subscript, r"Maybe\[")),
+    EditionChange(2, "the IDs of rows in a table without a key are strings", _nodes(ast.AnnAssign, r"\w+: Table\[(?!.*key=)")),
+    EditionChange(2, "`is` compares equal values as identical", _nodes(ast.Compare, r".* is (not )?(?!None|True|False|not )")),
+    EditionChange(
+        2,
+        "storing a value stores the object instead of a copy, and storing one object twice fails the command",
+        _nodes((ast.Assign, ast.Call), r"self\.\w+(\[.*\] = |\.(append|insert|put)\((.*, )?)[a-z_]\w*\)?$"),
+    ),
+    _feature(3, "start all first"),
+    EditionChange(3, "HTTP handlers read nested JSON, and forms with files", _nodes(ast.Call, r"on\.http\(")),
+    EditionChange(3, "a rescheduled alarm fires after others with the same time", _nodes(ast.Attribute, r"on\.alarm$")),
+    _feature(4, "delete cron"),
+    EditionChange(
+        4,
+        "the string of a record omits its hidden fields, so different records can have the same string",
+        _strings_of_records,
+        before="the string of a record shows its hidden fields to whoever receives it",
+    ),
+    EditionChange(
+        4,
+        "a route under /-webhook/ accepts only signed requests",
+        _nodes(ast.Call, r"on\.http\('/-webhook/", containing="/-webhook/"),
+        before="a route under /-webhook/ needs no signature",
+    ),
+    EditionChange(4, "a flow that fails keeps its answers for the retry", _nodes(ast.AsyncFunctionDef, "")),
+    EditionChange(4, "`*=` changes a list of the state in place", _nodes(ast.AugAssign, r"[^=]* \*= ")),
+    EditionChange(
+        4,
+        "a loop over a list of the state sees `clear`, `sort` and `reverse` in its body",
+        _nodes(ast.For, r"for [^\n]* in (self\.[\w.]+):.*\1\.(clear|sort|reverse)\("),
+    ),
+    EditionChange(4, "`import a.b` binds `a`, as in Python", _nodes(ast.Import, r"import \w+\.\w+$")),
+    EditionChange(4, "in TypeScript, an `int` argument beyond 2^53 - 1 is rejected", _manifest(r'"int"')),
+)
+
+
+def missing_features(bundle: Bundle, program: DocumentProgram) -> list[Place]:
+    """Return the lines that use a feature of a later edition than the bundle's, which would fail only when they run."""
+    if bundle.manifest and bundle.format < 4 and _COUNTS_ROWS.search(module_of(bundle)[1]) and "Table[" in program.text:
+        return [program.place_of("")]
+    later = [change for change in CHANGES if change.is_feature and change.since > bundle.format]
+    return [place for change in later for place in change.places(program)]

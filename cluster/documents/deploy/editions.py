@@ -1,0 +1,96 @@
+"""Editions, the names by which authors know bundle formats, and the pins that select one.
+
+An edition is named after the release that introduced it. A project pins it in one of three places:
+
+    # moot: edition = "0.5"          a comment in the document's Python file
+    edition = "0.5"                  under [tool.moot] in pyproject.toml
+    "edition": "0.5"                 under "moot" in package.json
+
+The pin nearest to the document's code applies.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.documents.meter import SEMANTICS
+from cluster.errors import InvalidBundle
+from cluster.text_files import json_of, toml_of
+
+EDITIONS: Final = {1: "0.1", 2: "0.2", 3: "0.3", 4: "0.4", 5: "0.5"}
+"""The name of each bundle format."""
+NEWEST: Final = EDITIONS[SEMANTICS]
+
+_COMMENT: Final = re.compile(rb"(?:^|\r)#[ \t]*moot:[ \t]*edition\b([^\r\n]*)", re.MULTILINE)
+_INSTALLED: Final = frozenset({"site-packages", "dist-packages", "node_modules"})
+
+
+def format_named(edition: object, where: object) -> int:
+    """Return the bundle format of an edition. Raises InvalidBundle, which names `where` as the source of the value."""
+    for format, name in EDITIONS.items():
+        if edition == name:
+            return format
+    known = ", ".join(f'"{name}"' for name in EDITIONS.values())
+    advice = "; a later edition needs a later release of Moot" if isinstance(edition, str) else ", in quotes"
+    raise InvalidBundle(f"{where}: the edition must be one of {known}{advice}: found {edition!r}", findings=1, first="edition")
+
+
+def pin_in_source(source: bytes, where: object) -> int | None:
+    """Return the format that a comment in a Python file pins. Raises InvalidBundle if the comment is malformed."""
+    found = _COMMENT.search(source)
+    if found is None:
+        return None
+    try:
+        return format_named(toml_of(b"edition" + found[1])["edition"], where)
+    except (ValueError, LookupError):
+        raise InvalidBundle(f'{where}: write the pin as: # moot: edition = "{NEWEST}"', findings=1, first="edition") from None
+
+
+def pin_of_project(code: Path) -> int | None:
+    """Return the format that the nearest project around a file or package pins. Raises InvalidBundle."""
+    for directory in _enclosing(code):
+        for file in (directory / "pyproject.toml", directory / "package.json"):
+            if (edition := settings_in(file).get("edition")) is not None:
+                return format_named(edition, file)
+    return None
+
+
+def how_to_pin(format: int, *, is_typescript: bool) -> str:
+    """Return the instruction that pins an edition, with the line to add."""
+    name = EDITIONS[format]
+    if is_typescript:
+        return f'add `"edition": "{name}"` under "moot" in package.json'
+    return f'add `edition = "{name}"` under [tool.moot] in pyproject.toml, or `# moot: edition = "{name}"` to a single file'
+
+
+def _enclosing(code: Path) -> Iterator[Path]:
+    """Yield the directories around the code, innermost first.
+
+    A pin does not reach into installed packages, or into a repository below its own.
+    """
+    code = code.resolve()
+    for directory in (code, *code.parents) if code.is_dir() else code.parents:
+        if directory.name in _INSTALLED:
+            return
+        yield directory
+        if (directory / ".git").exists():
+            return
+
+
+def settings_in(file: Path) -> dict[str, Any]:
+    """Return Moot's settings in a project file that mentions an edition. Raises InvalidBundle if it cannot be parsed."""
+    try:
+        content = file.read_bytes()
+    except OSError:
+        return {}
+    if b"edition" not in content.replace(b"\0", b""):  # in UTF-8 or UTF-16; an unrelated broken file must not stop the search
+        return {}
+    try:
+        members = json_of(content) if file.suffix == ".json" else toml_of(content).get("tool")
+    except (ValueError, RecursionError) as error:
+        raise InvalidBundle(f"{file} cannot be read: {error}") from None
+    settings = members.get("moot") if isinstance(members, dict) else None
+    return settings if isinstance(settings, dict) else {}

@@ -1,0 +1,52 @@
+"""A cluster of real nodes, each of which runs either an earlier release or the current code."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from chaos.live.load import Load
+from chaos.live.processes import LiveCluster
+from cluster.local import launcher
+from cluster.local.local_cluster import LocalNode
+
+CALL_WAS_GONE = "grpc._cython.cygrpc: ExecuteBatchError raised in core by servicer method"
+"""The server of grpcio logs this if a call breaks just before it sends the status. Only earlier releases run that server."""
+
+
+class MixedCluster(LiveCluster):
+    """Nodes of two releases. code: the folder with the code of the next node that starts; None for today's."""
+
+    code: Path | None = None
+    patch: pytest.MonkeyPatch
+
+    def link(self, node: LocalNode) -> None:
+        """Have the node run `code` when it starts: Python looks for modules first in the folder where a process starts."""
+        link = self.local.directory(node) / "cluster"
+        link.unlink(missing_ok=True)
+        self.patch.setattr(launcher, "SUPPORTED", self.code is None)  # a copy of a process would have today's code
+        if self.code is not None:
+            link.symlink_to(self.code / "cluster")
+
+    def start_all(self) -> None:
+        for node in self.nodes:
+            self.link(node)
+            self.local.start(node)
+
+    def errors(self, node: LocalNode) -> list[str]:
+        """The errors that the node has logged, on whatever release it ran."""
+        lines = self.local.log_path(node).read_text().splitlines()
+        return [line for line in lines if " ERROR " in line and CALL_WAS_GONE not in line]
+
+    async def restart_each(self, nodes: Sequence[LocalNode], code: Path | None, load: Load) -> None:
+        """Restart nodes on other code, one after the other."""
+        self.code = code
+        for node in nodes:
+            assert await asyncio.to_thread(self.local.stop, node), "it hands over its shards and ends"
+            self.link(node)
+            self.local.start(node)
+            await self.healthy()
+            await load.flows()
