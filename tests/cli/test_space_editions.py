@@ -83,6 +83,7 @@ async def test_code_that_needs_a_newer_edition_than_the_nodes_have_is_not_deploy
 @pytest.mark.parametrize(
     ("template", "language"), [(template, language) for template in Template for language in template.languages]
 )
-def test_a_new_project_pins_the_newest_edition(tmp_path, template, language):
-    made = called("new", str(tmp_path / "fresh"), "--template", template, "--lang", language, cwd=tmp_path)
+def test_a_new_project_pins_the_newest_edition(tmp_path, template, language, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    made = called("new", "fresh", "--template", template, "--lang", language, cwd=tmp_path)
     assert (made.code, pin_of_project(tmp_path / "fresh")) == (Exit.DONE, FORMAT), made.err
