@@ -13,7 +13,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, overload
 
 import msgspec
 
@@ -67,7 +68,15 @@ class Ask:
         "traceparent",
     )
 
-    def __init__(self, leased: wire.LeasedAsk, answer: Reply, refuse: Reply, finish: Callable[[Ask, int], None]) -> None:
+    @overload
+    def __init__(self, leased: wire.LeasedAsk, answer: Reply, refuse: Reply, finish: Callable[[Ask, int], None]) -> None: ...
+
+    @overload  # releases 0.1 and 0.2
+    def __init__(self, leased: wire.LeasedAsk, answer: Reply, finish: Callable[[Ask], None]) -> None: ...
+
+    def __init__(self, leased: wire.LeasedAsk, answer: Reply, refuse: Any = None, finish: Any = None) -> None:  # type: ignore[misc]
+        if refuse is None or finish is None:
+            refuse, finish = _cannot_refuse, partial(_finish_later, finish or refuse)
         self.document = DocumentId(leased.document.space, leased.document.key)
         self.id = leased.ask
         self.request: Any = _decode(leased.request)
@@ -77,8 +86,8 @@ class Ask:
         self.age = timedelta(milliseconds=leased.age_ms)
         self.traceparent = leased.traceparent
         self._answer = answer
-        self._refuse = refuse
-        self._finish = finish
+        self._refuse: Reply = refuse
+        self._finish: Callable[[Ask, int], None] = finish
 
     async def answer(self, value: Any) -> bool:
         """Answer the ask. Returns False if it was already answered or has expired.
@@ -117,7 +126,27 @@ class Ask:
 class Asks:
     """A stream of the asks in one space, for use with `async for`. It ends when the client closes or the loop exits."""
 
+    @overload
     def __init__(
+        self,
+        connection: Connection,
+        answer: Reply,
+        refuse: Reply,
+        space: str,
+        take: int,
+        lease: timedelta,
+        undoes: bool = False,
+    ) -> None: ...
+
+    @overload  # releases 0.1 and 0.2
+    def __init__(self, connection: Connection, answer: Reply, space: str, take: int, lease: timedelta) -> None: ...
+
+    def __init__(self, connection: Connection, answer: Reply, *args: Any, **kwargs: Any) -> None:
+        if "refuse" not in kwargs and not (args and callable(args[0])):
+            args = (_cannot_refuse, *args)
+        self._initialize(connection, answer, *args, **kwargs)
+
+    def _initialize(
         self,
         connection: Connection,
         answer: Reply,
@@ -221,3 +250,15 @@ class Asks:
                     reference.ask = ask.id
                     reference.document.space, reference.document.key = ask.document.space, ask.document.key
                 await call.write(frame)
+
+
+async def _cannot_refuse(space: str, key: str, ask: str, reason: str) -> None:
+    raise TypeError("this ask was constructed without `refuse`: use `Client.asks` or `Client.refuse`")
+
+
+def _finish_later(finish: Callable[[Ask], None], ask: Ask, after_ms: int) -> None:
+    """Add a redelivery delay to a callback that takes none."""
+    if after_ms:
+        asyncio.get_running_loop().call_later(after_ms / 1000, finish, ask)
+    else:
+        finish(ask)

@@ -222,7 +222,8 @@ def _passing_on(node: ast.ClassDef, base: str) -> str:
         ]
     for method in node.body:
         if isinstance(method, ast.FunctionDef | ast.AsyncFunctionDef) and not method.name.startswith("_"):
-            lines += _method(node.name, method) if method.name not in INSIDE else []
+            internal = method.name in INSIDE or _docstring(method).startswith("For the")
+            lines += [] if internal else _method(node.name, method)
     return "\n".join(lines)
 
 

@@ -21,9 +21,9 @@ from cluster.http2.status import StatusCode
 from cluster.transfer.calls import insist
 from cluster.v1 import documents_pb2 as wire
 from tests.client.fake_proxy import FakeProxy, Response, fake_proxy, grpc_status, page, reset
+from tests.gateway.ask_backend import Parts
 from tests.gateway.echo_backend import refusal
 from tests.gateway.serving import eventually
-from tests.gateway.test_worker_leases import Parts
 
 MADE_UP = {
     **{f"HTTP {status}": page(status) for status in (200, 302, 400, 401, 403, 404, 408, 413, 429, 500, 502, 503, 504)},
