@@ -4,6 +4,9 @@ A deployment is in effect for a document once every running replica of its shard
 of the voters has too. The same must hold for the earlier versions, through which older documents are upgraded. The number of
 nodes that are down is irrelevant. A leader that knows of no such majority must not upgrade (`compiled_code`); like a leader
 that is still compiling, it serves the old code.
+
+A node that restarts has lost that knowledge, and must wait to regain it. A deployment is therefore also in effect if all
+running nodes knew of it when they started, until the first of them may have given up waiting.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from chaos.checkers.violation import Violation
 from cluster.documents.deploy.bundle import code_hash
 from cluster.ids import NodeId
 from cluster.session.operations import Consistency, Delta, Kind
+from cluster.shard.apply.upgrades import QUORUM_WAIT_MS
 from cluster.shard.model.entries import CommandKind, LogCommand
 from cluster.shard.replica import ShardReplica
 
@@ -51,6 +55,15 @@ class NewestCode(WorkloadChecker):
         self._since: dict[tuple[Name, int], dict[int, int]] = {}
         """For each epoch of a document: its code versions, by the index at which each took effect."""
         self._asked: dict[Hashable, _Deployed] = {}
+        self._starts: dict[NodeId, tuple[float, int]] = {}
+        """For each node: when it last started, and the newest version that it knew of then."""
+        self._asked_after: dict[Hashable, tuple[float, int]] = {}
+        """For each read or watch: the value of `_since_restart` when it began."""
+
+    def booted(self, node: SimulatedNode) -> None:
+        space = node.core.metadata.find_space(SPACE)
+        version = self._codes.index(space.code_hash) if space is not None and space.code_hash in self._codes else 0
+        self._starts[node.name] = self.world.now_ms, version
 
     def ran(self, node: SimulatedNode, shard: int, index: int, offset: int, command: LogCommand) -> None:
         if command.space != SPACE or command.kind not in (CommandKind.CREATE, CommandKind.UPGRADE):
@@ -76,26 +89,37 @@ class NewestCode(WorkloadChecker):
         self._begin((client, watch), name)
 
     def changed(self, client: str, watch: int, delta: Delta) -> None:
-        if (client, watch) in self._asked:
+        if (client, watch) in self._asked or (client, watch) in self._asked_after:
             self._shown((client, watch), self.world.watches.name_of(client, watch), (delta.epoch, delta.index))
 
     def _begin(self, asker: Hashable, name: Name) -> None:
         deployed = self._deployed(name) if name[0] == SPACE else None
         if deployed is not None:
             self._asked[asker] = deployed
+        if name[0] == SPACE and (restart := self._since_restart())[1]:
+            self._asked_after[asker] = restart
 
     def _shown(self, asker: Hashable, name: Name, place: Place) -> None:
         """Check the code version of the first view that a read or watch returned, at `place`."""
-        deployed = self._asked.pop(asker, None)
+        deployed, restart = self._asked.pop(asker, None), self._asked_after.pop(asker, None)
         versions = self._since.get((name, place[0]))
-        if deployed is None or versions is None or self.world.divergences.differs(name, place[0]):
+        if not (deployed or restart) or versions is None or self.world.divergences.differs(name, place[0]):
             return
         version = versions[max(index for index in versions if index <= place[1])]
-        now = self._deployed(name)
-        if now is not None and now.nodes == deployed.nodes and version < min(deployed.version, now.version):
-            what = f"{asker} asked for {'/'.join(name)} after version {deployed.version + 1} was deployed"
+        now, wanted = self._deployed(name), 0
+        if deployed is not None and now is not None and now.nodes == deployed.nodes:
+            wanted = min(deployed.version, now.version)
+        if restart == self._since_restart() and self.world.now_ms < restart[0] + QUORUM_WAIT_MS / 2:  # clocks may run fast
+            wanted = max(wanted, restart[1])
+        if version < wanted:
+            what = f"{asker} asked for {'/'.join(name)} after version {wanted + 1} was deployed"
             raise Violation("newest_code", f"{what}, and got the view of version {version + 1} at {place[0]}.{place[1]}")
         self.world.marks["first_views_of_new_code"] += 1
+
+    def _since_restart(self) -> tuple[float, int]:
+        """When the first of the running nodes started, and the newest version that all of them knew of when they started."""
+        starts = [self._starts[node.name] for node in self.world.nodes.values() if node.up] or [(0.0, 0)]
+        return min(at_ms for at_ms, _ in starts), min(version for _, version in starts)
 
     def _deployed(self, name: Name) -> _Deployed | None:
         """The newest version to which any leader would upgrade a document. None if that is the initial version."""

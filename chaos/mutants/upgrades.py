@@ -103,6 +103,11 @@ def watch_opened_before_the_upgrade(patch: Patch) -> None:
     original = patch.set(Reader, "_awaits_upgrade", awaits_upgrade)
 
 
+@mutant("a leader that has restarted serves the old code until it hears who has compiled the new code", UPGRADES)
+def old_code_after_a_restart(patch: Patch) -> None:
+    patch.set(Upgrades, "_is_unreported", lambda upgrading, code_hash: False)
+
+
 @mutant("a document is created with code that only the leader has compiled")
 def created_before_others_compiled(patch: Patch) -> None:
     patch.set(Upgrades, "code_for", lambda upgrading, space, key: upgrading._metadata.code_for(space, key))

@@ -171,7 +171,9 @@ def open_core(around: CoreDependencies) -> NodeCore:
         applier=ApplierDependencies(
             metadata, programs, usage, around.work, shares, traces, around.marker, around.cluster_id, around.stuck_at
         ),
-        batcher=BatcherDependencies(metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure),
+        batcher=BatcherDependencies(
+            metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure, around.clock
+        ),
         reader=ReaderDependencies(metadata, programs, around.work, uploaded_files, around.connection_grace_ms, around.clock),
         tracker=TrackerDependencies(metadata, usage, shares, traces),
         random=around.random,

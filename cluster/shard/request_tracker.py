@@ -687,8 +687,8 @@ class RequestTracker:
                 self._asks.changed(live, self.time_ms, turn)
 
     def _new_leader_tasks(self) -> LeaderTasks:
-        cache = self._batcher.cache
-        alarms = Alarms(cache, self._shared.metadata, self._batcher.programs, self._shared.usage, self._fanout)
+        cache, upgrades = self._batcher.cache, self._batcher.upgrades
+        alarms = Alarms(cache, self._shared.metadata, self._batcher.programs, self._shared.usage, self._fanout, upgrades)
         return LeaderTasks(cache, self._replica.raft.term, alarms)
 
     def _note(self, live: LiveDocument, leader_tasks: LeaderTasks, turn: ReadyBuilder) -> None:

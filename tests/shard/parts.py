@@ -97,7 +97,9 @@ class Parts:
             metadata, programs, self.usage, work, FairShareAccounting(), self.traces, Marker(), b"", {}
         )
         reading = ReaderDependencies(metadata, programs, work, uploaded_files, GRACE_MS, float)
-        batching = BatcherDependencies(metadata, programs, self.usage, self.traces, uploaded_files, bytes, self.failures.append)
+        batching = BatcherDependencies(
+            metadata, programs, self.usage, self.traces, uploaded_files, bytes, self.failures.append, float
+        )
         self.applier = Applier(SHARD, self.cache, self.history, applying, self.failures.append, AppliedDigest(LogIndex(0)))
         self.fanout = Fanout()
         self.reader = Reader(self.cache, self.records, self.fanout, reading)

@@ -73,6 +73,7 @@ class CompilationExchange:
             given = {space.code_hash for space in spaces if self._deployments.get(space.name) != space.deployments}
             new = (codes - self._known) | (given - self._compilations.own)
             self._new = sorted(new.union(self._new))  # deferred: the bundle is written with this turn's batch
+            self._compilations.arriving |= new
             self._known, self._deployments = codes, deployments
             self._unanalysed &= codes
             self._askers = {code: nodes for code, nodes in self._askers.items() if code in codes}

@@ -24,10 +24,12 @@ class Compilations:
     own: the bundles that this node has compiled.
     engines: the engine that runs each of those bundles on this node. Bundles that run as Python are not listed.
     wanted: the bundles that a leader on this node is waiting for.
+    arriving: the bundles that were deployed while this process ran, and of which it has discarded no report. Nodes report
+    these unasked, so one that is not listed is still compiling. Of any other bundle, it may just not have been asked.
     revision: incremented by every change that may allow a document to be upgraded.
     """
 
-    __slots__ = ("_heard", "engines", "own", "revision", "wanted")
+    __slots__ = ("_heard", "arriving", "engines", "own", "revision", "wanted")
 
     def __init__(self) -> None:
         self._heard: dict[bytes, dict[NodeId, str]] = {}
@@ -35,6 +37,7 @@ class Compilations:
         self.own: set[bytes] = set()
         self.engines: dict[bytes, str] = {}
         self.wanted: dict[bytes, None] = {}
+        self.arriving: set[bytes] = set()
         self.revision = 1
 
     def heard(self, node: NodeId, code_hash: bytes, engine: str = "") -> bool:
@@ -48,8 +51,9 @@ class Compilations:
 
     def forget_node(self, node: NodeId) -> None:
         """Forget a node whose connection broke, because it may return with a different disk."""
-        for nodes in self._heard.values():
-            nodes.pop(node, None)
+        for code_hash, nodes in self._heard.items():
+            if nodes.pop(node, None) is not None:
+                self.arriving.discard(code_hash)
 
     def voters_changed(self) -> bool:
         """Handle a change of a shard's voters. Return whether documents are waiting for code, which the new voters may already
@@ -65,6 +69,7 @@ class Compilations:
         self._heard = {code: nodes for code, nodes in self._heard.items() if code in kept}
         self.wanted = {code: None for code in self.wanted if code in kept}
         self.own &= kept
+        self.arriving &= kept
         self.engines = {code: engine for code, engine in self.engines.items() if code in kept}
         self.revision += 1
 

@@ -184,6 +184,7 @@ class BatcherDependencies:
 
     entropy: returns n random bytes from the operating system, or from a seeded stream in simulation.
     on_failure: receives unexpected exceptions from the author's validation code.
+    clock: returns monotonic milliseconds.
     """
 
     metadata: MetadataCache
@@ -193,6 +194,7 @@ class BatcherDependencies:
     uploaded_files: Callable[[Voters], UploadedFiles]
     entropy: Callable[[int], bytes]
     on_failure: Callable[[HandlerFailure], None]
+    clock: Callable[[], float]
 
 
 class Batcher:
@@ -233,7 +235,7 @@ class Batcher:
         self._shared = shared
         self._compilations = shared.programs.compilations
         self._voters = voters
-        self.upgrades = Upgrades(shared.metadata, shared.programs, compiled)
+        self.upgrades = Upgrades(shared.metadata, shared.programs, compiled, shared.clock)
         self._commands_max = commands_max
         self._principals: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.documents.deploy.bundle import from_source
 from cluster.ids import DocumentId
 from cluster.session.operations import Kind
+from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.proposals import alarms
 from cluster.shard.proposals.alarms import FIRINGS_MAX
 from cluster.shard.reads.fanout import Fanout
 from cluster.storage.engine import Batch
-from tests.core.waiting import answer, clocks, leader_of, make, send, view, with_clock
+from tests.core.waiting import SOURCE, answer, clocks, leader_of, make, send, view, with_clock
 from tests.core.world import failure_of
 
 pytestmark = pytest.mark.slow
@@ -28,6 +30,18 @@ def test_an_alarm_rings_once_at_its_time_and_not_before() -> None:
     world.run(1_000)
     assert view(client, "a")["rung"] == ["x"]
     assert len(set(world.records("a", "clock"))) == 1
+
+
+def test_an_alarm_that_is_due_after_a_restart_waits_for_the_upgrade() -> None:
+    world, client = with_clock(nodes=1)
+    send(client, "a", "arm", name="x", after_ms=1_000)
+    client.deploy("clock", from_source(SOURCE.replace("self.rung.append(name)", "self.rung.append(name.upper())")).encode())
+    (node,) = world.nodes.values()
+    node.crash()
+    world.run(2_000)
+    node.boot()
+    world.run(3_000)
+    assert view(world.client(), "a")["rung"] == ["X"]
 
 
 def test_a_cancelled_alarm_does_not_ring_and_one_armed_again_rings_at_its_new_time() -> None:
@@ -164,7 +178,8 @@ def test_a_heap_that_fills_from_the_index_forgets_nothing(monkeypatch: pytest.Mo
     batch = Batch()
     cache.save_all(batch)
     leader.engine.write(batch)
-    leader_task = alarms.Alarms(cache, leader.core.metadata, leader.core.programs, leader.core.usage, Fanout())
+    upgrades = Upgrades(leader.core.metadata, leader.core.programs, lambda code_hash: True, float)
+    leader_task = alarms.Alarms(cache, leader.core.metadata, leader.core.programs, leader.core.usage, Fanout(), upgrades)
     late_ms = world.wall_ms + 120_000
     rung = [command.key for _ in range(3) for command in leader_task.take(world.now_ms, late_ms)]
     assert sorted(rung) == keys

@@ -14,6 +14,7 @@ from cluster.errors import CodeMissing
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.raft.events import Transfer
 from cluster.session.operations import Failure, Kind, Operation
+from cluster.shard.apply.upgrades import QUORUM_WAIT_MS
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.ready import CompiledItem, CompileRequest, ReadyBuilder, StreamKey
 from cluster.shard.model.entries import CommandKind, decode_row
@@ -263,6 +264,51 @@ def test_a_rollback_after_a_restart_of_all_nodes_reaches_the_first_read() -> Non
     world.run(100)
     assert client.insist(Kind.READ, "a").index == 3
     assert code_of(world, "a") == first
+
+
+def restart_all(world: World) -> None:
+    world.restart_all()
+
+
+def replace_the_leader(world: World) -> None:
+    """The next leader's quorum includes a node that has compiled nothing since it restarted."""
+    leader = world.leader("a")
+    restarted = world.others(leader)[0]
+    restarted.crash()
+    world.run(100)
+    restarted.boot()
+    world.run(1000)
+    leader.crash()
+
+
+def client_after(world: World, interrupt) -> Client:
+    interrupt(world)
+    world.run_until(world.settled)
+    return world.client(world.leader("a").name)
+
+
+@pytest.mark.parametrize("codes", [[SECOND], [SECOND, THIRD]])
+@pytest.mark.parametrize("kind", [Kind.READ, Kind.WATCH, Kind.SEND])
+@pytest.mark.parametrize(("nodes", "interrupt"), [(1, restart_all), (3, restart_all), (3, replace_the_leader)])
+def test_the_first_use_after_a_restart_waits_for_the_upgrade(nodes: int, interrupt, kind: Kind, codes: list[bytes]) -> None:
+    world, client = started("a", nodes=nodes, shards=1)
+    for code in codes:
+        deploy(world, client, code)
+    client = client_after(world, interrupt)
+    reply = client.insist(kind, "a", *(("add", {"amount": 1}) if kind == Kind.SEND else ()))
+    assert (reply.failure, reply.index) == (None, 1 + len(codes) + (kind == Kind.SEND))
+
+
+def test_the_old_code_serves_again_if_no_quorum_compiles_the_new_code_after_a_restart() -> None:
+    world, client = started("a", shards=1)
+    deploy(world, client, NATIVE)
+    client = client_after(world, restart_all)
+    for node in world.others(world.leader("a")):
+        node.core.programs._loader = _OtherEngine()
+    client.call(Kind.READ, "a")
+    world.run(QUORUM_WAIT_MS)
+    assert client.insist(Kind.READ, "a").index == 1
+    assert client.call(Kind.SEND, "a", "add", {"amount": 1}).index == 2
 
 
 def test_documents_that_can_not_go_back_stay_until_the_next_deployment() -> None:

@@ -240,7 +240,9 @@ def test_a_state_that_does_not_load_is_damage() -> None:
 @pytest.mark.parametrize(
     "look_at",
     [
-        lambda parts: Alarms(parts.cache, parts.metadata, parts.programs, parts.usage, parts.fanout)._of(("tally", "a"), 0, 1),
+        lambda parts: Alarms(
+            parts.cache, parts.metadata, parts.programs, parts.usage, parts.fanout, parts.batcher.upgrades
+        )._of(("tally", "a"), 0, 1),
         lambda parts: Asks(parts.cache, parts.metadata, parts.usage, parts.traces)._pending(("tally", "a"), "bob@acme"),
         lambda parts: Connections(parts.cache, parts.fanout, WaitingWatches(), GRACE_MS)._find(("tally", "a")),
         lambda parts: Links(parts.cache)._find(("tally", "a"), 0.0),
