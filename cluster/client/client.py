@@ -39,6 +39,7 @@ from cluster.client.contexts import Contexts
 from cluster.client.credentials import Credentials, Metadata, Token, credentials_of
 from cluster.client.editor import TextEditor
 from cluster.client.failures import NO_REFUSALS, error_of, error_of_rpc, is_inconclusive
+from cluster.client.handshake import HandshakeFailed, plain_fallback
 from cluster.client.local_text import Splice
 from cluster.client.own_loop import check_answer
 from cluster.client.uploads import opened, type_of, uploaded
@@ -807,10 +808,17 @@ class connect:
         """Never called, but `with` requires it before it calls `__enter__`."""
 
     async def __aenter__(self) -> Client:
+        try:
+            return await self._open(self._credentials)
+        except HandshakeFailed as error:
+            plain = plain_fallback(error, self._addresses, self._credentials)
+            if plain is None:
+                raise
+        return await self._open(plain)
+
+    async def _open(self, proof: Credentials) -> Client:
         addresses, settings, open_timeout_ms = self._addresses, self._settings, self._open_timeout_ms
-        own = self._connection = Connection(
-            addresses, self._credentials, settings, open_timeout_ms, self._clock_ms, near=self._near
-        )
+        own = self._connection = Connection(addresses, proof, settings, open_timeout_ms, self._clock_ms, near=self._near)
 
         def session(awake: set[UserConnection], credentials: Credentials) -> UserConnection:
             # Users that do not fit on one connection overflow to the next gateway.
@@ -818,7 +826,7 @@ class connect:
             return UserConnection(awake, *place, own.cluster_ms, own.lines)
 
         await own.start()
-        self._users = Users(self._credentials, session)
+        self._users = Users(proof, session)
         return Client(own, self._call_timeout_ms, self._refusals, self._users)
 
     async def __aexit__(

@@ -6,7 +6,8 @@ A token may come from a callable, which is called for the first connection, shor
 and after a token has expired or was rejected. If it fails or hangs, the client calls it again on the next attempt. The token's
 expiry time is only a hint for when to refresh, so an incorrect clock is harmless.
 
-Invariant: tokens never appear in logs, errors or `repr` output.
+Invariant: tokens never appear in logs, errors or `repr` output, and are sent only over TLS. In a plain cluster, a guest
+therefore claims the principal that its token would prove.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ import msgspec
 from cluster.client.context_file import Context, ContextInvalid, check_certificate, check_no_url
 from cluster.decoding import UNDECODABLE
 from cluster.errors import PASSING, Applied, TokenExpired, Unauthenticated, Unavailable
+from cluster.guests import GUEST_TOKEN, guest_of
 from cluster.text_files import plain_pem, text_of
 
 logger = logging.getLogger(__name__)
@@ -100,8 +102,18 @@ class Credentials:
                 )
             return Delegated(self, principal)
         if self._token is None and token is not None:
+            if isinstance(token, str) and not principal and not self.secure and (guest := _guest_of(token)):
+                return Credentials(principal=guest)
             raise ContextInvalid("a plain cluster does not accept tokens: use acting_as(principal)", field="principal")
         return Credentials(principal=principal, token=token, ca=self.ca, server_name=self.server_name, clock_s=self._clock_s)
+
+    def as_plain_guest(self) -> Credentials | None:
+        """Return the credentials of the same guest for a plain cluster.
+
+        Returns None unless the current token is a guest's, or if the caller has asked to verify the gateways.
+        """
+        guest = _guest_of(self._token if isinstance(self._token, str) else self._newest)
+        return Credentials(principal=guest) if guest and not (self.ca or self.server_name) else None
 
     def tls(self) -> ssl.SSLContext | None:
         """Return the TLS context, or None for plaintext connections."""
@@ -326,6 +338,11 @@ def claims_of(token: str) -> Claims:
         return msgspec.json.decode(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)), type=Claims)
     except (IndexError, ValueError, *UNDECODABLE):
         return Claims()
+
+
+def _guest_of(token: str) -> str:
+    """Return the principal of a guest's token, or "" for any other token. Raises Unauthenticated if it is malformed."""
+    return guest_of(_bare(token)) if _bare(token).startswith(GUEST_TOKEN) else ""
 
 
 def _named(principal: str) -> Metadata:

@@ -7,6 +7,7 @@ diagnostic handshake. That happens only after a connection attempt has already f
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import os
 import ssl
 from typing import Any, Final
@@ -41,6 +42,24 @@ async def why_failed(failed: RpcError, channel: Http2Channel, address: str, cred
     if isinstance(error, Unavailable) and error.applied is Applied.UNKNOWN and not channel.was_established:
         return await _trouble_with(address, credentials, failed.__cause__) or error
     return error
+
+
+def plain_fallback(error: HandshakeFailed, addresses: tuple[str, ...], credentials: Credentials) -> Credentials | None:
+    """Return the credentials with which a guest connects again if it has found a plain cluster, or None.
+
+    Plain clusters serve only loopback clients. Anywhere else, an attacker on the network could force this downgrade.
+    """
+    if error.details["cause"] != "plain_gateway" or not all(map(_is_loopback, addresses)):
+        return None
+    return credentials.as_plain_guest()
+
+
+def _is_loopback(address: str) -> bool:
+    try:
+        host, _ = split_address(address)
+        return (host == "localhost" or ipaddress.ip_address(host).is_loopback) and proxy_for(address, os.environ) is None
+    except ValueError:
+        return False
 
 
 async def _trouble_with(address: str, credentials: Credentials, error: object) -> HandshakeFailed | None:

@@ -17,8 +17,10 @@ from cluster.client import HandshakeFailed, Settings, connect, connection, crede
 from cluster.client.context_file import Context
 from cluster.client.contexts import Contexts
 from cluster.client.credentials import Claims, Credentials, claims_of
+from cluster.client.handshake import plain_fallback
 from cluster.errors import ConfigurationInvalid, Unauthenticated, Unavailable
 from cluster.gateway.stream_token import StreamToken
+from cluster.guests import guest_of
 from cluster.security.secrets import Secrets
 from cluster.security.tokens import TokenSigner
 from tests.client.cluster_of_gateways import Relay, gateways
@@ -26,6 +28,7 @@ from tests.client.secure_gateway import secure_gateway
 from tests.gateway.serving import eventually
 
 ALICE = "alice@acme"
+GUEST = "guest:" + "5a" * 32
 QUICK = Settings(backoff_min_ms=1, backoff_max_ms=20)
 
 
@@ -124,6 +127,10 @@ async def test_each_mistake_has_an_error_that_names_its_cause() -> None:
             ((gateway.address,), {"token": token}, "authority", "unknown CA"),
             ((elsewhere.address,), {"token": token, "ca": elsewhere.ca}, "name", "db.example, 10.1.2.3"),
             ((plain.addresses[0],), {"token": token, "ca": gateway.ca}, "plain_gateway", "plain cluster"),
+            ((plain.addresses[0],), {"token": token}, "plain_gateway", "plain cluster"),
+            ((plain.addresses[0],), {"token": GUEST, "ca": gateway.ca}, "plain_gateway", "plain cluster"),
+            ((plain.addresses[0],), {"token": GUEST, "server_name": "db.example"}, "plain_gateway", "plain cluster"),
+            ((gateway.address,), {"token": GUEST}, "authority", "unknown CA"),
             ((gateway.address,), {"principal": ALICE}, "plain_text", "TLS"),
             ((gateway.address,), {"token": gateway.token(ttl_s=-10_800), "ca": gateway.ca}, "expired", "expired 3 h ago"),
             ((gateway.address,), {"token": gateway.token("bob@guests"), "ca": gateway.ca}, "authority", "guests"),
@@ -132,6 +139,15 @@ async def test_each_mistake_has_an_error_that_names_its_cause() -> None:
             error = await refusal(*addresses, **arguments)
             assert isinstance(error, HandshakeFailed | Unauthenticated), error
             assert (error.details["cause"], told in error.message) == (cause, True), error.message
+
+
+@pytest.mark.parametrize(
+    ("address", "falls_back"),
+    [("127.0.0.1:1", True), ("[::1]:1", True), ("localhost:1", True), ("192.0.2.1:1", False), ("db.example:1", False)],
+)
+async def test_a_guest_omits_tls_only_on_loopback_and_without_its_token(address: str, falls_back: bool) -> None:
+    plain = plain_fallback(HandshakeFailed("", cause="plain_gateway"), ("127.0.0.1:2", address), Credentials(token=GUEST))
+    assert (plain and await plain.metadata()) == ((("moot-principal", guest_of(GUEST)),) if falls_back else None)
 
 
 async def test_a_refusal_counts_however_long_it_took(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import time
@@ -10,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from cluster import sync
 from cluster.client import connect
 from cluster.errors import PermissionDenied, Unauthenticated
 from cluster.guests import guest_of
@@ -78,6 +80,23 @@ async def test_guests_of_a_secure_cluster(tmp_path: Path, caplog: pytest.LogCapt
         await node.stop()
     assert guest_of(TOKEN) in caplog.text
     assert TOKEN not in caplog.text
+
+
+async def test_guests_of_a_plain_cluster(tmp_path: Path) -> None:
+    async with a_cluster(tmp_path) as (node, _), connect(f"127.0.0.1:{node.config.client_port}", principal="ann@acme") as ann:
+        await ann.admin("DeploySpace", space="party", files=PARTY)
+        address = f"127.0.0.1:{node.config.client_port}"
+
+        def score_synchronously() -> int:
+            with sync.connect(address, token=TOKEN) as guest:
+                return guest.send("party", "a", "score").value
+
+        for points, token in enumerate((TOKEN, lambda: f"{TOKEN}\n"), 1):
+            async with connect(address, token=token) as guest:
+                assert (await guest.send("party", "a", "score")).value == points
+        assert await asyncio.to_thread(score_synchronously) == 3
+        assert (await ann.acting_as(token=TOKEN).send("party", "a", "score")).value == 4
+        assert (await ann.acting_as(guest_of(TOKEN)).send("party", "a", "score")).value == 5
 
 
 @pytest.mark.slow
