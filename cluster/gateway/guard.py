@@ -48,7 +48,6 @@ class Rules:
     requests_max: the limit on concurrent requests, including streams.
     json_only: whether a POST must contain JSON.
     headers: added to every response.
-    streamed: the suffix of paths that are exempt from the body limits, because the application reads the body itself.
     """
 
     body_bytes_max: int
@@ -56,7 +55,6 @@ class Rules:
     json_only: bool
     headers: tuple[tuple[bytes, bytes], ...]
     body_timeout_ms: int = 30_000
-    streamed: str = ""
 
 
 class Site:
@@ -216,6 +214,7 @@ class Guard:
     has_account: authenticates the headers before the body is read, and raises if the credentials are invalid. It returns False
     for unauthenticated and anonymous callers. Their requests are counted separately, and get only a small share of
     `unfinished`, the budget for incomplete requests.
+    is_streamed: returns whether a request is exempt from the body limits, because the application reads the body itself.
     """
 
     def __init__(
@@ -226,6 +225,7 @@ class Guard:
         allows: Callable[[str], bytes] = lambda path: b"",
         *,
         has_account: Callable[[Scope], bool] = lambda scope: True,
+        is_streamed: Callable[[Scope], bool] = lambda scope: False,
         unfinished: Unfinished | None = None,
     ) -> None:
         self._app = app
@@ -233,6 +233,7 @@ class Guard:
         self.site = site
         self._allows = allows
         self._has_account = has_account
+        self._is_streamed = is_streamed
         self._unfinished = unfinished or Unfinished()
         self._in_progress: dict[bool, set[int]] = {True: set(), False: set()}
         """Requests in progress, keyed by whether the caller has an account.
@@ -264,7 +265,7 @@ class Guard:
         try:
             if has_account:
                 self._begin(scope, has_account=True)
-            if self._rules.streamed and scope["path"].endswith(self._rules.streamed) and scope["method"] in ("POST", "PUT"):
+            if self._is_streamed(scope):
                 await self._app(scope, receive, self._with_headers(send, scope["path"]))
                 return
             async with asyncio.timeout(self._rules.body_timeout_ms / 1000):

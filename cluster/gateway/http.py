@@ -12,6 +12,8 @@
     OPTIONS                          the CloudEvents webhook handshake
     POST, PUT, PATCH, DELETE         a message to an @on.http handler, executed exactly once if it has an Idempotency-Key
 
+Code from before a name was reserved keeps its own handlers at that name (`cluster.core.clients.reserved_paths`).
+
 The key is one percent-encoded path segment. In a plain cluster, the `moot-principal` header or `?as=` names the principal.
 Handlers see neither, and a page's subresources are requested as the page's principal. In a secure cluster only the
 `authorization` header counts, and a caller without it is `anyone@public` in spaces that allow anonymous access. The parts of
@@ -43,7 +45,7 @@ from cluster.documents.http.requests import (
     payload_of,
 )
 from cluster.documents.http.response_headers import response_of
-from cluster.documents.http.routes import ADD, BLOB, RESERVED_IN_NEWER_CODE, TOKEN
+from cluster.documents.http.routes import ADD, AGGREGATE, BLOB, TOKEN, UPLOAD, WATCH, WEBHOOK
 from cluster.documents.http.static_files import STATIC
 from cluster.documents.runtime import HTTP_CHANNEL, PAGE_CHANNEL
 from cluster.documents.state.blob import is_blob_hash
@@ -51,6 +53,7 @@ from cluster.documents.state.media_types import inline_type
 from cluster.documents.views.indexes import Question
 from cluster.errors import (
     ClusterError,
+    CodeMissing,
     DocumentFrozen,
     InvalidName,
     InvalidPayload,
@@ -119,7 +122,6 @@ CONSENT: Final = [(b"webhook-allowed-origin", b"*"), (b"webhook-allowed-rate", b
 ALLOWED: Final = "DELETE, GET, HEAD, PATCH, POST, PUT"
 RULES: Final = Rules(
     body_bytes_max=REQUEST_BODY_BYTES_MAX,
-    streamed=UPLOAD_PATH,
     requests_max=REQUESTS_MAX,
     json_only=False,
     headers=(
@@ -181,6 +183,7 @@ class HttpEdge:
         has_page: Callable[[str], bool] = lambda space: False,
         unfinished: Unfinished | None = None,
         webhooks: WebhookSecrets | None = None,
+        code_keeps: Callable[[str, str, str], bool] = lambda space, key, name: False,
     ) -> None:
         self._calls = calls
         self._files = HttpFiles(calls, unfinished or Unfinished())
@@ -188,13 +191,14 @@ class HttpEdge:
         self._webhooks = webhooks or WebhookSecrets()
         self._identity = identity
         self._has_page = has_page
+        self._code_keeps = code_keeps
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request. The guard has read its body."""
         if scope["type"] != "http":
             return
         try:
-            if scope["method"] in ("POST", "PUT") and scope["path"].endswith(UPLOAD_PATH):
+            if self.is_upload(scope):
                 await self._upload(scope, receive, send)
                 return
             message = await receive()
@@ -208,6 +212,23 @@ class HttpEdge:
         except Exception as error:
             status, headers, body = answer_to_error(scope, error)
         await send_whole(send, status, headers, b"" if scope["method"] == "HEAD" else body)
+
+    def _serves(self, space: str, key: str, name: str) -> bool:
+        """Whether the gateway serves a reserved name for a document. It does while the document's code is unknown."""
+        try:
+            return not self._code_keeps(space, key, name)
+        except CodeMissing:
+            return True
+
+    def is_upload(self, scope: Scope) -> bool:
+        """Whether a request is an upload, whose body this application reads and limits itself."""
+        if scope["method"] not in ("POST", "PUT") or not scope["path"].endswith(UPLOAD_PATH):
+            return False
+        try:
+            space, key, _ = _split_path(scope["raw_path"])
+        except ClusterError:
+            return True  # `_upload` reports the error
+        return self._serves(space, key, UPLOAD)
 
     async def _upload(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle an upload. If it is rejected, drain the body, which the client may still be sending."""
@@ -240,11 +261,11 @@ class HttpEdge:
         if HOSTED_FILE in scope:
             return False
         try:
-            space, _, path = _split_path(scope["raw_path"])
+            space, key, path = _split_path(scope["raw_path"])
             query, headers = _query(scope["query_string"]), _headers(scope["headers"])
         except ClusterError:
             return False  # the handler reports the error later
-        if webhook_in(scope["method"], path):
+        if webhook_in(scope["method"], path) and self._serves(space, key, WEBHOOK):
             return False  # the signature covers the body, which has not been read yet
         try:
             principal, _ = self._principal(scope, headers, query, space)
@@ -286,9 +307,10 @@ class HttpEdge:
             raise InvalidRequest("this path accepts only WebSockets: a proxy must forward `Upgrade` and `Connection`")
         query = _query(scope["query_string"])
         space, key, path = _split_path(raw_path)
-        if webhook := webhook_in(method, path):
+        if (webhook := webhook_in(method, path)) and self._serves(space, key, WEBHOOK):
             return (yield from self._webhook(scope, DocumentId(space, key), webhook, headers, body))
-        if method == "POST" and path == TOKEN_PATH and isinstance(self._identity, TokenIdentity):
+        asks_for_token = method == "POST" and path == TOKEN_PATH and self._serves(space, key, TOKEN)
+        if asks_for_token and isinstance(self._identity, TokenIdentity):
             token = self._identity.page_token(peer_name(scope.get("client")), _proof(headers), space)
             return _kept_by_nobody(token.encode(), b"text/plain; charset=utf-8")
         if HOSTED_FILE in scope:
@@ -300,7 +322,7 @@ class HttpEdge:
                     return _redirect(raw_path + b"/", scope["query_string"])
                 return in_part(_response(file, headers, reads=True), headers if method == "GET" else {})
         principal, by_referer = self._principal(scope, headers, query, space)
-        if method == "POST" and path == TOKEN_PATH:
+        if asks_for_token:
             return _kept_by_nobody(f"{PLAIN_TOKEN}{principal}".encode(), b"text/plain; charset=utf-8")
         if path is None:
             if method in ("GET", "HEAD"):
@@ -311,7 +333,7 @@ class HttpEdge:
         if by_referer and method == "GET" and headers.get("sec-fetch-dest") in LOADS_OTHERS:
             own = [scope["query_string"]] if scope["query_string"] else []
             return _redirect(raw_path, b"&".join([*own, b"as=" + quote(principal).encode()]))
-        if method in ("GET", "HEAD") and path.startswith(AGGREGATE_PATH):
+        if method in ("GET", "HEAD") and path.startswith(AGGREGATE_PATH) and self._serves(space, key, AGGREGATE):
             found: Outcome = yield _question(space, path.removeprefix(AGGREGATE_PATH), query, principal)
             return (
                 error_answer(found, accept)
@@ -328,7 +350,7 @@ class HttpEdge:
             if isinstance(shown, ShownFile):
                 raise _LargeFile(DocumentId(space, key), hash, shown, asked)
             return in_part((200, _blob_headers(hash, shown.media_type, len(shown.data)), shown.data), asked)
-        if method == "POST" and path.startswith(ADD_PATH):
+        if method == "POST" and path.startswith(ADD_PATH) and self._serves(space, key, ADD):
             if _idempotency_key(headers):
                 raise InvalidRequest("tally increments are not deduplicated: omit the Idempotency-Key")
             return (yield from self._add(add_operation(space, key, path[len(ADD_PATH) :], _amount(query), principal)))
@@ -364,6 +386,8 @@ class HttpEdge:
         try:
             operation = verified_operation(self._webhooks, document, name, headers, body, time.time())
         except Unauthenticated as error:
+            if error.details["webhook"] == "unknown":
+                self._code_keeps(*document, WEBHOOK)  # raises CodeMissing, so that the caller of an older handler retries
             audit.failed_proof(client_of(scope)[0], "webhook", error.details["webhook"])
             raise
         outcome: Outcome = yield operation
@@ -400,7 +424,7 @@ class HttpEdge:
         """
         space, key, path = _split_path(scope["raw_path"])
         is_query = path is not None and path.startswith(AGGREGATE_PATH)
-        if path != WATCH_PATH and not is_query:
+        if (path != WATCH_PATH and not is_query) or not self._serves(space, key, AGGREGATE if is_query else WATCH):
             return False
         query, headers = _query(scope["query_string"]), _headers(scope["headers"])
         principal, _ = self._principal(scope, headers, query, space)
@@ -517,7 +541,7 @@ def _split_path(raw_path: bytes) -> tuple[str, str, str | None]:
     space, key, *rest = parts
     check_space(space)
     check_key(key)
-    if key in RESERVED_IN_NEWER_CODE:  # otherwise omitting the key would create a document with this name
+    if key in (WATCH, TOKEN, ADD, AGGREGATE):  # otherwise omitting the key would create a document with this name
         raise InvalidName(f"{key} must follow a document key: /{space}/KEY/{'/'.join([key, *rest])}")
     if any("/" in part or part in (".", "..") or _CONTROL.search(part) for part in rest):
         raise InvalidRequest("a path segment must not contain a slash or a control character, or be . or ..")

@@ -90,7 +90,7 @@ class SharedPort:
 
         at = self._entrance
         site = Site(self._port, self._names, self._origins, space_at=known.space_at)
-        service = HttpService(at, site, known.has_page, self._allows, is_further=False)
+        service = HttpService(at, site, known, self._allows, is_further=False)
         if self._metrics is not None and isinstance(at.identity, TokenIdentity):
             service.app = MetricsPath(service.app, self._metrics, at.identity, self._access)
         return HttpProtocols(service, lambda: at.backend.ready)

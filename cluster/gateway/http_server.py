@@ -399,7 +399,7 @@ class HttpGateway(_OwnPort):
     def _settings(self, port: int) -> uvicorn.Config:
         at = self._entrance
         site = Site(port, listed=self._origins, space_at=at.dependencies().space_at)
-        self._service = service = HttpService(at, site, at.dependencies().has_page, self._allows, is_further=True)
+        self._service = service = HttpService(at, site, at.dependencies(), self._allows, is_further=True)
         return settings_of(Dated(service.app), min(CONNECTIONS_MAX, at.limits.connections_max), service.live, service.direct)
 
     def _allows(self, path: str) -> bytes:

@@ -15,23 +15,26 @@ from cluster.gateway.http import RULES, HttpEdge
 from cluster.gateway.http_direct import DirectAnswers
 from cluster.gateway.http_watch import Watches
 from cluster.gateway.login_path import LoginPath
+from cluster.gateway.session import Dependencies
 from cluster.gateway.websocket_sessions import WebSocketSessions
 
 
 class HttpService:
     """The complete HTTP stack for documents on one port: the ASGI application, its fast path, and WebSocket sessions.
 
-    has_page: returns whether a space may have public files.
+    known: what the node knows about the code of its spaces.
     allows: returns additional Content Security Policy directives for a page, given its path.
     is_further: whether this is a separate HTTP port, which other nodes do not know.
     """
 
     def __init__(
-        self, at: Entrance, site: Site, has_page: Callable[[str], bool], allows: Callable[[str], bytes], *, is_further: bool
+        self, at: Entrance, site: Site, known: Dependencies, allows: Callable[[str], bytes], *, is_further: bool
     ) -> None:
         self._watches = Watches(at.backend, at.limits, at.unfinished)
-        edge = HttpEdge(at.unary, at.identity, self._watches, has_page, at.unfinished, at.webhooks)
-        guard = Guard(edge, site, RULES, allows, has_account=edge.has_account, unfinished=at.unfinished)
+        edge = HttpEdge(at.unary, at.identity, self._watches, known.has_page, at.unfinished, at.webhooks, known.code_keeps)
+        guard = Guard(
+            edge, site, RULES, allows, has_account=edge.has_account, is_streamed=edge.is_upload, unfinished=at.unfinished
+        )
         files = ClientFiles(guard, site, lambda: at.dependencies().sites)
         self.app: App = LoginPath(files, site, at.identity, at.dependencies)
         self.direct = DirectAnswers(guard, edge, at.unary).start

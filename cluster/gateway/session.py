@@ -69,6 +69,7 @@ class Dependencies:
     has_page: returns whether any code version of a space may have public files.
     leader_gateway: returns the address of the node that leads a space and key, or "" if that is this node or unknown.
     space_at: returns the space to which a host name is assigned, or "".
+    code_keeps: returns whether the code for a space and key has its own handlers at a reserved name. Raises CodeMissing.
     """
 
     cluster_id: str = ""
@@ -79,6 +80,7 @@ class Dependencies:
     has_page: Callable[[str], bool] = lambda space: False
     leader_gateway: Callable[[str, str], str] = lambda space, key: ""
     space_at: Callable[[str], str] = lambda host: ""
+    code_keeps: Callable[[str, str, str], bool] = lambda space, key, name: False
 
 
 EVENT_OVERHEAD_BYTES: Final = 64

@@ -1,7 +1,7 @@
 """Converts a signed request for /SPACE/KEY/-webhook/NAME to an operation.
 
-The URL alone selects the secret, so it does not matter which code the gateway knows. See `cluster.documents.http.webhooks` for
-the document's side.
+The URL alone selects the secret, so verification does not depend on the document's code. See
+`cluster.documents.http.webhooks` for the document's side.
 
 Invariant: no other code of a node creates an operation with the principal of a webhook.
 """

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.core.clients.reserved_paths import ReservedPaths
 from cluster.documents.declaration.document import Document
 from cluster.documents.deploy.bundle import Bundle
 from cluster.documents.deploy.version_check import OR_DROP, check_successor, fields_dropped, values_lost
@@ -115,6 +116,7 @@ class DevelopmentNode:
         self._loader = SavingLoader()
         self._node = SimulatedNode(self._random.getrandbits(64), self._clock_ms(), None, self._loader, self._on_print)
         self._node.guarded = self._guarded
+        self._reserved = ReservedPaths(self._node.core.metadata, self._node.core.bundle)
         self._failures_told = 0
         self._viewers: dict[tuple[str, DocumentId], Viewer] = {}
 
@@ -204,6 +206,10 @@ class DevelopmentNode:
         """Whether the latest code of a space has the option `guests`."""
         program = self._programs.get(self.space(space))
         return program is not None and program.admits_guests
+
+    def code_keeps(self, space: str, key: str, name: str) -> bool:
+        """See `ReservedPaths.code_keeps`."""
+        return self._reserved.code_keeps(self.space(space), key, name)
 
     def pages(self) -> list[str]:
         """Return the URL path of the document `main` for each class that serves its own page."""

@@ -237,9 +237,14 @@ class DevelopmentServer:
         watches = Watches(backend, Limits())
         identity = AnyPrincipal(self._node)
         edge = HttpEdge(
-            DocumentRequests(self._node, self._notify), identity, watches, lambda space: True, webhooks=self._webhooks
+            DocumentRequests(self._node, self._notify),
+            identity,
+            watches,
+            lambda space: True,
+            webhooks=self._webhooks,
+            code_keeps=self._node.code_keeps,
         )
-        files = ClientFiles(Guard(edge, site, RULES), site)
+        files = ClientFiles(Guard(edge, site, RULES, is_streamed=edge.is_upload), site)
         documents = LoginPath(files, site, identity, self._dependencies)
         self._sessions = WebSocketSessions(backend, Limits(), identity, _unix_ms, self._dependencies, site)
 

@@ -9,12 +9,15 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
+from cluster.core.clients.reserved_paths import ReservedPaths
 from cluster.documents.deploy import bundle
 from cluster.documents.deploy.bundle import Bundle
 from cluster.errors import ClusterError
 from cluster.gateway.backend import Deliver
 from cluster.gateway.http_server import HttpGateway
 from cluster.gateway.limits import Limits
+from cluster.gateway.session import Dependencies
+from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.session.failures import failure_of
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.simulate.node import SimulatedNode
@@ -171,10 +174,11 @@ class Browser:
 
 
 @asynccontextmanager
-async def browsing(limits: Limits | None = None) -> AsyncIterator[Browser]:
+async def browsing(limits: Limits | None = None, webhooks: WebhookSecrets | None = None) -> AsyncIterator[Browser]:
     """A running edge, and who browses it."""
     backend = MemoryBackend()
-    gateway = HttpGateway(backend, limits=limits)
+    known = Dependencies(code_keeps=ReservedPaths(backend.node.core.metadata, backend.node.core.bundle).code_keeps)
+    gateway = HttpGateway(backend, limits=limits, dependencies=lambda: known, webhooks=webhooks)
     port = await gateway.start()
     try:
         yield Browser(port, backend)

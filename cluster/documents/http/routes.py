@@ -13,7 +13,7 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, get_args
+from typing import Any, Final, NamedTuple, get_args
 
 import msgspec
 
@@ -57,14 +57,30 @@ AGGREGATE: Final = "-aggregate"
 """The path under which the gateway serves the aggregates of the space."""
 UPLOAD: Final = "-upload"
 """The path at which the gateway accepts file uploads for a document's messages."""
-RESERVED: Final = {STATIC: "static files", BLOB: "the document's blobs"}
-RESERVED_IN_NEWER_CODE: Final = {
-    WATCH: "watching the document",
-    TOKEN: "the tokens of web pages",
-    ADD: "tally increments",
-    AGGREGATE: "aggregates",
+WEBHOOK: Final = WEBHOOK_PATH.strip("/")
+"""The path under which the gateway accepts the deliveries of signed webhooks."""
+
+
+class Reserved(NamedTuple):
+    """A first path component that ordinary handlers cannot use.
+
+    since: the first bundle format that reserves it. Handlers of older code keep it (`cluster.core.clients.reserved_paths`).
+    """
+
+    since: int
+    purpose: str
+
+
+RESERVED: Final = {
+    STATIC: Reserved(1, "static files"),
+    BLOB: Reserved(1, "the document's blobs"),
+    WATCH: Reserved(2, "watching the document"),
+    TOKEN: Reserved(2, "the tokens of web pages"),
+    ADD: Reserved(2, "tally increments"),
+    AGGREGATE: Reserved(2, "aggregates"),
+    UPLOAD: Reserved(3, "file uploads"),
+    WEBHOOK: Reserved(4, "signed webhooks"),
 }
-RESERVED_SINCE_0_3: Final = {UPLOAD: "file uploads"}
 _PART: Final = re.compile(r"[A-Za-z0-9._~-]{1,64}\Z")
 _NAMED: Final = re.compile(r"\{([A-Za-z_][A-Za-z0-9_]{0,62})\}\Z")
 _INTEGER: Final = re.compile(r"-?[0-9]{1,18}\Z", re.ASCII)
@@ -162,7 +178,7 @@ class Route(Channel):
         self.is_text = all(isinstance(part, str) for part in parts)
         self.given = given
         self.query = query
-        self._reserved = WEBHOOK_PATH.strip("/") if METER.semantics >= 4 and not self.is_text else None
+        self._reserved = WEBHOOK if _is_reserved(WEBHOOK) and not self.is_text else None
         """A first component that no path parameter matches."""
 
     @property
@@ -349,7 +365,7 @@ def read_route(
     body = _body(hints, type_of_result, refuse)
     if body is None:
         return None
-    if METER.semantics >= 4 and mark.path.startswith(WEBHOOK_PATH):
+    if _is_reserved(WEBHOOK) and mark.path.startswith(WEBHOOK_PATH):
         return Webhook(function, mark.path, given, body) if _is_valid_webhook(function, mark, refuse) else None
     parts = tuple(part if name is None else (name, name in numbers) for part, name in names)
     return Route(function, mark.method, mark.path, parts, given, query, body, mark.allow)
@@ -383,12 +399,16 @@ def _path(path: object, refuse: Refuse) -> list[tuple[str, str | None]] | None:
     if len(parts) > PARTS_MAX:
         refuse("http-route", f"the path {path!r} has more than {PARTS_MAX} components", "use query parameters")
         return None
-    reserved = RESERVED | RESERVED_IN_NEWER_CODE if METER.semantics >= 2 else RESERVED
-    reserved = reserved | RESERVED_SINCE_0_3 if METER.semantics >= 3 else reserved
-    if parts and parts[0][0] in reserved:
-        refuse("http-route", f"/{parts[0][0]} is reserved for {reserved[parts[0][0]]}", "choose another path")
+    first = parts[0][0] if parts else ""
+    if first != WEBHOOK and _is_reserved(first):  # `read_route` checks the paths of webhooks
+        refuse("http-route", f"/{first} is reserved for {RESERVED[first].purpose}", "choose another path")
         return None
     return parts
+
+
+def _is_reserved(name: str) -> bool:
+    """Whether the bundle format of the code that is being loaded reserves a first path component."""
+    return name in RESERVED and METER.semantics >= RESERVED[name].since
 
 
 def _parameters(

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from cluster.config import NodeConfig, disclosed
+from cluster.core.clients.reserved_paths import ReservedPaths
 from cluster.core.node_core import NodeCore
 from cluster.gateway.guest_admission import GuestAdmission
 from cluster.gateway.identity import InsecureHeader
@@ -79,6 +80,7 @@ class _SessionSource:
         self._nodes = nodes
         self._shared_port = shared_port
         self._pages = PublicPages(core.metadata, core.bundle)
+        self._reserved = ReservedPaths(core.metadata, core.bundle)
         self._source = random.Random()
         self._addresses: list[str] = []
         """The client addresses of all nodes."""
@@ -115,6 +117,7 @@ class _SessionSource:
             self._pages.may_have,
             self._leader_gateway,
             space_at=self._core.metadata.space_at,
+            code_keeps=self._reserved.code_keeps,
         )
 
     def _leader_gateway(self, space: str, key: str) -> str:
