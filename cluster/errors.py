@@ -374,7 +374,7 @@ class PositionMoved(RejectedError):
 
 
 class HistoryTrimmed(RejectedError):
-    """The position is older than the document's retained history.
+    """The position is older than the document's retained history, or a feed cannot resume from its token.
 
     epoch: the requested epoch.
     earliest: the earliest retained index.

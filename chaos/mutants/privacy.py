@@ -27,6 +27,7 @@ from cluster.documents.views.interval import Interval
 from cluster.shard.apply.events import EventBuffer
 from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads import fanout
+from cluster.shard.reads.changes import Changes, PublicChanges
 from cluster.shard.reads.reader import Reader
 from cluster.shard.reads.viewers import Viewer
 from cluster.shard.reads.watched import WatchedDocument
@@ -267,3 +268,10 @@ def old_export_in_new_measure(patch: Patch) -> None:
 @mutant("a feed ignores `listing`", case="field/field policy/plain/aggregate/hidden write/unlisted key")
 def feed_ignores_listing(patch: Patch) -> None:
     patch.set(queries, "check_may_list", lambda metadata, programs, space, caller: None)
+
+
+@mutant(
+    "a public feed names documents that no index shows", case="field/field policy/plain/aggregate/hidden write/unlisted key"
+)
+def public_feed_names_every_document(patch: Patch) -> None:
+    patch.set(PublicChanges, "place", Changes.place)

@@ -17,7 +17,7 @@ from chaos.privacy.model import Script
 from chaos.privacy.watcher import NOWHERE, Watcher
 from chaos.privacy.world import World
 from cluster.documents.declaration.document import Document
-from cluster.errors import PermissionDenied
+from cluster.errors import HistoryTrimmed
 from cluster.shard.reads.viewers import USUAL_CROWDS
 
 
@@ -188,19 +188,21 @@ def _opened_aggregate(world: World, script: Script) -> bool:
 
 
 def _unlisted_key(world: World, script: Script) -> bool:
-    """Use hidden values as keys of documents that export nothing. The viewer, who may not list them, resumes their feed."""
+    """Use hidden values as keys of documents that export nothing. The viewer, who may not list them, follows their feed."""
     diary = _variant(world, "beside a diary").Diary
     diaries = world.subject.beside(diary)
     diaries.visitor(OWNER).send("publish", {"title": "open"})
-    token = diaries.feed("Diaries", by=OWNER)[-1].after
     world.make_secure()
+    token = diaries.feed("Diaries", by=VIEWER)[-1].after
     world.run_each(script)
     for key in (step.value for steps in script for step in steps if step.is_hidden):
         diaries.beside(diary, key=key)
-    _restart(world)  # a new leader resends all changed documents, even those that export nothing
+    diaries.deploy(_variant(world, "beside a newer diary").Diary)  # the leader scans all documents again
+    diaries.feed("Diaries", after=token, by=VIEWER)
+    _restart(world)
     try:
         diaries.feed("Diaries", after=token, by=VIEWER)
-    except PermissionDenied:
+    except HistoryTrimmed:  # a new leader cannot tell these documents from those that have left the index
         return True
     return False
 

@@ -495,6 +495,23 @@ class Aggregated(Protocol):
         """
         ...
 
+    def listed(self, shown: bytes | None) -> bytes | None:
+        """Like `given`, but None unless the document has a row in a public index, which is one without `of`."""
+        ...
+
+    @property
+    def has_public_index(self) -> bool: ...
+
+    @property
+    def lists_all(self) -> bool:
+        """Whether a public index has a row for every document that is in the aggregate."""
+        ...
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the aggregate's gate is `anyone`."""
+        ...
+
     def tells_more(self, other: Self, shown: bytes) -> bool:
         """Whether this aggregate would reveal more than `other`, the aggregate of the same name in the code that produced
         `shown`.

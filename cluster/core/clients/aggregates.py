@@ -26,6 +26,7 @@ from cluster.ids import SYSTEM_SHARD, Principal
 from cluster.payloads import Relayed
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
 from cluster.shard.model.usage import Usage
+from cluster.shard.reads.changes import PUBLIC
 from cluster.shard.reads.totals import Part
 from cluster.shard.refusals import failure_for_clients
 
@@ -42,12 +43,14 @@ class Question(NamedTuple):
     name: the name of the aggregate or index.
     page: for an index, the requested page. For a feed, the token from which to resume.
     who: the principal that sent the query, if the index's results depend on the principal. Otherwise empty.
+    public: whether a feed has only the documents that a public index shows.
     """
 
     space: str
     name: str
     page: bytes
     who: str
+    public: bool = False
 
 
 @dataclass(slots=True)
@@ -137,11 +140,20 @@ class Aggregates:
         if not admitted:
             raise PermissionDenied("access denied by the aggregate's gate")
         if not index:
-            if query.page:  # a feed reveals the key of every document, even those that no index shows
-                check_may_list(self._metadata, self._programs, query.space, query.principal)
-            return Question(query.space, query.aggregate, query.page, "")
+            public = bool(query.page) and self._needs_public_feed(query, aggregate)
+            return Question(query.space, query.aggregate, query.page, "", public)
         personal = aggregate.page(index, query.page).personal
         return Question(query.space, query.aggregate, query.page, query.principal if personal else "")
+
+    def _needs_public_feed(self, query: Operation, aggregate: Aggregated) -> bool:
+        """Whether the caller may not have the full feed, which reveals every key. Raises PermissionDenied if it has neither."""
+        try:
+            check_may_list(self._metadata, self._programs, query.space, query.principal)
+        except PermissionDenied:
+            if not aggregate.has_public_index:
+                raise
+            return True
+        return False
 
     def find(self, space: str, name: str) -> tuple[bytes, Aggregated, str]:
         """Resolve `name` to the space's code hash, the aggregate, and the name of the index, if any.
@@ -157,7 +169,7 @@ class Aggregates:
 
     def _begin(self, question: Question, askers: list[Asker], now_ms: float) -> None:
         """Start a round by sending the query to the shards."""
-        space, name, page, who = question
+        space, name, page, who, public = question
         admitted_by = self._admitted_by.pop(question)
         try:
             code_hash, aggregate, index = self.find(space, name)
@@ -181,7 +193,8 @@ class Aggregates:
         for shard, wanted in parts:
             asked.missing += 1
             part = Operation(asked.missing, Kind.QUERY, space, "", who)
-            part.aggregate, part.page, part.code_hash, part.shard_end = name, wanted, code_hash, shard.end
+            part.aggregate = name + PUBLIC if public else name
+            part.page, part.code_hash, part.shard_end = wanted, code_hash, shard.end
             self._streams.submit_to(number, shard.shard, part, now_ms)
 
     def _keep(self, number: int, events: list[Reply | Delta], _: float) -> None:
@@ -192,6 +205,9 @@ class Aggregates:
         """Merge one shard's response and return its size. The last response or the first failure ends the round."""
         asked = self._rounds[number]
         assert isinstance(reply, Reply), "nothing is watched on this stream"
+        if reply.failure is not None and asked.question.public and reply.failure.reason == InvalidRequest.reason:
+            error = Unavailable("a feed without `listing` waits until all shard leaders are upgraded", retry_after_ms=1_000)
+            reply.failure = failure_for_clients(error)
         if reply.failure is None:
             part = _decode_part(reply.payload)
             asked.complete &= part.upgraded

@@ -41,9 +41,9 @@ from cluster.documents.state.scalars import (
 )
 from cluster.documents.state.sets import OrderedSetType
 from cluster.documents.state.tuples import TupleType
-from cluster.documents.state.types import MembersType
+from cluster.documents.state.types import MembersType, OptionalType
 from cluster.documents.views.indexes import Index, MergedPage, Order, Show, whole
-from cluster.documents.views.measures import AggregateTotal, Amount, DecimalAmount, Extreme, Group, Measure, Sum, Top
+from cluster.documents.views.measures import AggregateTotal, Amount, DecimalAmount, Extreme, Group, Measure, Sum, Top, fields_of
 from cluster.documents.views.record_redaction import is_public, public_part
 from cluster.errors import InvalidName, InvalidRequest
 from cluster.ids import Principal
@@ -219,6 +219,35 @@ class AggregateDeclaration:
             return None if value is None else canonical_json.encode(self.show(value))
         except (LookupError, TypeError, ValueError, InvalidName):  # the value was produced by older code
             return None
+
+    def listed(self, shown: bytes | None) -> bytes | None:
+        """See runtime.Aggregated."""
+        try:
+            value = canonical_json.decode(shown or b"{}").get(self.export)
+            fields = None if value is None else fields_of(value, self.kinds)
+        except (LookupError, TypeError, ValueError, InvalidName):  # the value was produced by older code
+            return None
+        has_row = fields is not None and any(any(order.rows("", value, fields, b"")) for order in self._public_indexes)
+        return self.given(shown) if has_row else None
+
+    @property
+    def _public_indexes(self) -> list[Order]:
+        return [order for order in self.indexes.values() if not order.people]
+
+    @property
+    def has_public_index(self) -> bool:
+        """See runtime.Aggregated."""
+        return bool(self._public_indexes)
+
+    @property
+    def lists_all(self) -> bool:
+        """See runtime.Aggregated."""
+        return any(not any(isinstance(self.kinds[by], OptionalType) for by in order.fields) for order in self._public_indexes)
+
+    @property
+    def is_open(self) -> bool:
+        """See runtime.Aggregated."""
+        return self.gate.is_open
 
     def tells_more(self, other: AggregateDeclaration, shown: bytes) -> bool:
         """See runtime.Aggregated."""

@@ -292,6 +292,11 @@ RECENT_MAX: Final = 256
 """The number of documents whose decoded contribution is cached. Recently changed documents often change again."""
 
 
+def fields_of(value: Any, kinds: Mapping[str, StateType]) -> dict[str, Any]:
+    """Decode the fields of an exported value that measures and indexes use. Raises if older code exported another type."""
+    return {name: kind.from_json(_field(value, name)) for name, kind in kinds.items()}
+
+
 class AggregateTotal:
     """The state of one aggregate over a set of documents: its measures and indexes. Implements `runtime.Total`.
 
@@ -363,7 +368,7 @@ class AggregateTotal:
             value = canonical_json.decode(shown or b"{}")[self._export]
             if value is None:
                 return None
-            fields = {name: kind.from_json(_field(value, name)) for name, kind in self._kinds.items()}
+            fields = fields_of(value, self._kinds)
             text = canonical_json.encode(self._show(value)) if self._indexes else b""
         except (LookupError, TypeError, ValueError, InvalidName):  # exported by older code
             return _LEFT_OUT

@@ -10,6 +10,12 @@ document may therefore be delivered twice, but is never skipped.
 A document contributes either the value that its own code declares, which only a log entry changes, or nothing because it is
 *masked*: the latest code withholds or cannot read that value. A deployment or an arriving bundle changes which documents are
 masked without a log entry. A cursor therefore records the masking under which it was issued, and rewinds if that has changed.
+
+A consumer that may not list the space gets the *public feed*, which has only the documents that a public index shows. A
+checkpoint does not say whether a document was ever shown, so the leader remembers that (`Published`).
+
+Invariant: the public feed names a document only if this leader has seen it in a public index. If the consumer may hold any
+other document, because an earlier leader delivered it, the cursor is rejected. A removal is therefore never skipped silently.
 """
 
 from __future__ import annotations
@@ -26,6 +32,9 @@ from cluster.documents.runtime import Aggregated
 from cluster.errors import HistoryTrimmed, InvalidRequest
 from cluster.raft.lineage import LINE_MAX
 from cluster.shard.model.decoders import of_json
+
+PUBLIC: Final = "*"
+"""The suffix of an aggregate's name that selects its public feed. Leaders before 0.5 find no such aggregate, and fail."""
 
 Place = tuple[int, str, bool]
 """The log index of a document's last change, its key, and whether it contributes to the aggregate or is masked."""
@@ -51,6 +60,11 @@ class Cursor(Struct, frozen=True, array_like=True):
     key: str = ""
     since: int = 0
 
+    @property
+    def seen(self) -> int:
+        """The last log entry whose removals the consumer has received or does not need."""
+        return max(self.index - 1, self.since)
+
     def resumed(self, basis: int, last: int, purged: int) -> Cursor:
         """Return the position from which to continue on the leader's basis. Raises HistoryTrimmed.
 
@@ -61,10 +75,9 @@ class Cursor(Struct, frozen=True, array_like=True):
             return Cursor(basis, since=last)
         if self.basis % _LINES != basis % _LINES:
             return Cursor(basis)
-        seen = max(self.index - 1, self.since)
-        if seen < purged:
+        if self.seen < purged:
             raise HistoryTrimmed("the feed has missed an erased document whose key is no longer stored; start it over")
-        return self if self.basis == basis else Cursor(basis, since=seen)
+        return self if self.basis == basis else Cursor(basis, since=self.seen)
 
 
 cursor_of = of_json(Cursor, InvalidRequest, "invalid cursor")
@@ -111,6 +124,18 @@ class Changes:
         digest = blake2b(b"".join([code_hash, *sorted(unloaded)]), digest_size=8).digest()
         return line + _LINES * (int.from_bytes(digest) % _MASKINGS or 1)
 
+    def given(self, shown: bytes | None, aggregate: Aggregated | None = None) -> bytes | None:
+        """Return the value that this feed delivers for a document's exports, by default under the latest code."""
+        return (aggregate or self.aggregate).given(shown)
+
+    def check(self, cursor: Cursor, basis: int) -> None:
+        """Raise HistoryTrimmed if this feed cannot name all documents that were removed after a cursor."""
+
+    def record(self, key: str, index: int, *, included: bool, masked: bool) -> None:
+        """Place a document that has a value in this feed, is masked, or neither, as of log entry `index`."""
+        self.masked |= masked
+        self.place(key, index, takes_part=included or masked)
+
     def takes_part(self, key: str) -> bool:
         """Return whether a document was last placed as contributing or masked."""
         return key in self._places and self._places[key][2]
@@ -141,3 +166,61 @@ class Changes:
         after, end = (cursor.index, cursor.key, True), (last + 1,)
         told = max(after, (cursor.since + 1,))
         return merge(self._taking.irange(after, end, (False, False)), self._others.irange(told, end, (False, False)))
+
+
+class Published:
+    """A leader's memory of the documents that the public indexes of one aggregate have shown. It outlives rescans.
+
+    code_hash, is_open: the latest code that has used it, and whether that code's gate is `anyone`.
+    keys: the documents that this leader has seen in a public index.
+    complete: whether the first scan has ended.
+    unknown: the last log entry that changed any other document before that scan, or 0. It may have been a removal.
+    """
+
+    __slots__ = ("code_hash", "complete", "is_open", "keys", "unknown")
+
+    def __init__(self) -> None:
+        self.code_hash = b""
+        self.is_open = False
+        self.keys: set[str] = set()
+        self.complete = False
+        self.unknown = 0
+
+
+class PublicChanges(Changes):
+    """The index behind a public feed. Documents that were never published only move its cursors."""
+
+    __slots__ = ("published",)
+
+    def __init__(self, aggregate: Aggregated, published: Published) -> None:
+        super().__init__(aggregate)
+        self.published = published
+
+    def basis(self, line: int, code_hash: bytes, unloaded: Iterable[bytes]) -> int:
+        """See Changes. A cursor of the full feed stays valid only if both feeds have the same documents."""
+        return super().basis(line, code_hash, unloaded) ^ (0 if self.aggregate.lists_all else _LINES)
+
+    def given(self, shown: bytes | None, aggregate: Aggregated | None = None) -> bytes | None:
+        """See Changes."""
+        return (aggregate or self.aggregate).listed(shown)
+
+    def check(self, cursor: Cursor, basis: int) -> None:
+        """See Changes. If the basis differs, documents may have left the index without a log entry."""
+        unknown = self.published.unknown
+        if cursor.index and unknown and (cursor.seen < unknown or cursor.basis != basis):
+            raise HistoryTrimmed("the feed may have missed a removal that only `listing` would reveal; start it over")
+
+    def record(self, key: str, index: int, *, included: bool, masked: bool) -> None:
+        """See Changes."""
+        published = self.published
+        if included:
+            published.keys.add(key)
+        elif not published.complete and key not in published.keys:
+            published.unknown = max(published.unknown, index)
+        super().record(key, index, included=included, masked=masked)
+
+    def place(self, key: str, index: int, *, takes_part: bool) -> None:
+        """See Changes."""
+        self.passed = max(self.passed, index)
+        if key in self.published.keys:
+            super().place(key, index, takes_part=takes_part)

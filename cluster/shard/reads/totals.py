@@ -43,7 +43,7 @@ from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decod
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
-from cluster.shard.reads.changes import Changes, Cursor, NextChanges, cursor_of
+from cluster.shard.reads.changes import PUBLIC, Changes, Cursor, NextChanges, PublicChanges, Published, cursor_of
 from cluster.shard.reads.live_queries import LiveQueryRegistry
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.storage import keys
@@ -98,9 +98,9 @@ def mark_of(part: bytes) -> int:
     return int.from_bytes(blake2b(part, digest_size=6).digest()) or 1
 
 
-def _unless(withheld: tuple[str, ...], aggregate: str, shown: bytes | None) -> bytes | None:
-    """Return a document's contribution to an aggregate. A withheld value is treated like a failed export."""
-    return b"" if aggregate in withheld else shown
+def _unless(withheld: tuple[str, ...], name: str, shown: bytes | None) -> bytes | None:
+    """Return a document's contribution to an aggregate or feed. A withheld value is treated like a failed export."""
+    return b"" if withheld and name.removesuffix(PUBLIC) in withheld else shown
 
 
 class _Count:
@@ -108,7 +108,8 @@ class _Count:
 
     deployments: the space's deployment count when the scan began.
     totals: the running total of each aggregate, by name.
-    followed: for each aggregate that has feed consumers, by name, the documents in the order of their last change.
+    followed: for each feed that has consumers, the documents in the order of their last change. A feed has the name of its
+    aggregate, followed by `PUBLIC` if it is the public one.
     after: the last key scanned, or None once the scan is complete.
     changed: the documents that have changed since they were counted, in order. Each has the log index of the change and the
     document's old contribution.
@@ -164,14 +165,15 @@ class _Count:
         """Return whether any change up to this log index is still unprocessed."""
         return self.after is not None or (bool(self.changed) and next(iter(self.changed.values()))[0] <= index)
 
-    def masks(self, name: str, key: str, stands: LiveDocument | DocumentCheckpoint | None, shown: bytes | None) -> bool:
-        """Return whether a followed aggregate withholds a counted document, or cannot read the value that it exports."""
+    def masks(self, feed: str, key: str, stands: LiveDocument | DocumentCheckpoint | None, shown: bytes | None) -> bool:
+        """Return whether a feed withholds a counted document, or cannot read the value that it exports."""
         if stands is None or not shown:
             return False
+        name, changes = feed.removesuffix(PUBLIC), self.followed[feed]
         if name in self.withheld.get(key, ()):
             return True
-        own, newest = self.declared[stands.code_hash][name], self.followed[name].aggregate
-        return own is not newest and newest.given(shown) is None and own.given(shown) is not None
+        own = self.declared[stands.code_hash][name]
+        return own is not changes.aggregate and changes.given(shown) is None and changes.given(shown, own) is not None
 
     @property
     def busy(self) -> bool:
@@ -213,6 +215,7 @@ class Totals:
         "_doubted",
         "_metadata",
         "_programs",
+        "_published",
         "_records",
         "_watched",
         "due",
@@ -234,6 +237,8 @@ class Totals:
         self._clock = clock
         self._watched = watched
         self._counts: dict[str, _Count] = {}
+        self._published: dict[tuple[str, str], Published] = {}
+        """What the public feeds have shown, by space and aggregate."""
         self._doubted: dict[bytes, float] = {}
         """When the wait for each code version ends. A rescan does not restart it."""
         self._changes = 0
@@ -259,14 +264,17 @@ class Totals:
         count = self._counts.get(space.name)
         if count is None or count.deployments != space.deployments:
             count = self._begin(space)
-        name, _, index = operation.aggregate.partition(".")
+        feed, _, index = operation.aggregate.partition(".")
+        follows = bool(operation.page) and not index
+        name = feed.removesuffix(PUBLIC) if follows else feed
         if name not in count.totals:
             raise InvalidRequest(f"{space.name} has no aggregate {name!r}")
         count.unasked = 0
-        follows = bool(operation.page) and not index
-        if follows and name not in count.followed:
-            count = self._begin(space, name)
+        if follows and feed not in count.followed:
+            count = self._begin(space, feed)
         operation.last_change = operation.last_change or self._changes
+        if feed != name:  # or the first cursor could precede what the scan has found, and be rejected
+            operation.last_change = max(operation.last_change, self._published[space.name, name].unknown)
         if count.after is None and count.lacks(operation.last_change):
             self._look_at_changed(space, count)
             count = self._counts[space.name]
@@ -277,7 +285,7 @@ class Totals:
         self._check_code_known(space, count)
         total = count.totals[name]
         if follows:
-            part = self._next_changes(space, count, name, cursor_of(operation.page))
+            part = self._next_changes(space, count, feed, cursor_of(operation.page))
         else:
             part = total.page(index, operation.page, operation.principal) if index else total.partial()
         return msgspec.json.encode(Part(count.complete, Raw(part), total.left_out if index else 0))
@@ -352,29 +360,38 @@ class Totals:
     def _begin(self, space: Space, follow: str = "") -> _Count:
         """Start a full scan of a space. Raises CodeMissing, in which case no scan starts.
 
-        follow: an aggregate that has just gained a feed consumer.
+        follow: a feed that has just gained a consumer.
         """
         before = self._drop(space.name)
         followed = {follow, *(before.followed if before is not None else ())}
         aggregates = self._programs.get(space.code_hash).aggregates
-        count = _Count(
-            space.deployments,
-            {name: each.total() for name, each in aggregates.items()},
-            {name: Changes(each) for name, each in aggregates.items() if name in followed},
-        )
+        feeds = {name: Changes(each) for name, each in aggregates.items() if name in followed}
+        for name, each in aggregates.items():
+            if name + PUBLIC in followed:
+                feeds[name + PUBLIC] = PublicChanges(each, self._published_by(space, name, each))
+        count = _Count(space.deployments, {name: each.total() for name, each in aggregates.items()}, feeds)
         count.declared[space.code_hash] = aggregates
         self._counts[space.name] = count
         return count
 
     # -- feeds -------------------------------------------------------------------------------------------------------
 
-    def _next_changes(self, space: Space, count: _Count, name: str, cursor: Cursor) -> bytes:
+    def _published_by(self, space: Space, name: str, aggregate: Aggregated) -> Published:
+        """Return what an aggregate has published. New code may admit others, so it inherits only from an open gate."""
+        published = self._published.get((space.name, name))
+        if published is None or (published.code_hash != space.code_hash and not published.is_open):
+            published = self._published[space.name, name] = Published()
+        published.code_hash, published.is_open = space.code_hash, aggregate.is_open
+        return published
+
+    def _next_changes(self, space: Space, count: _Count, feed: str, cursor: Cursor) -> bytes:
         """Return a page of the changes after a cursor, as `NextChanges` in JSON. Raises HistoryTrimmed or StorageDamaged."""
-        changes = count.followed[name]
+        changes = count.followed[feed]
         changes.unasked = 0
         basis = changes.basis(self._cache.lineage.line, space.code_hash, count.unloaded)
         purged = self._cache.floor(space.name).changed
         last = next(iter(count.changed.values()))[0] - 1 if count.changed else max(changes.newest, purged)
+        changes.check(cursor, basis)
         cursor = cursor.resumed(basis, last, purged)
         found: list[Raw] = []
         size, more = 0, False
@@ -383,10 +400,10 @@ class Totals:
                 more = True
                 break
             value = None
-            if takes_part and name not in count.withheld.get(key, ()):
+            if takes_part and feed.removesuffix(PUBLIC) not in count.withheld.get(key, ()):
                 stands = self._stands(space, key)
                 assert stands is not None, "a deleted document keeps its checkpoint"
-                value = changes.aggregate.given(count.changed[key][1] if key in count.changed else stands.shown)
+                value = changes.given(count.changed[key][1] if key in count.changed else stands.shown)
                 size += len(stands.state) if isinstance(stands, DocumentCheckpoint) else 0
             found.append(Raw(msgspec.json.encode({"document": key, "value": Raw(value or b"null")})))
             size += len(found[-1])
@@ -410,6 +427,9 @@ class Totals:
 
     def purged(self, document: DocumentId, *, ended: bool) -> None:
         """Forget a purged document. The tombstones of ended documents are purged routinely, so they cause no rescan."""
+        for (space, _), published in self._published.items():
+            if space == document.space:
+                published.keys.discard(document.key)
         count = self._counts.get(document.space)
         if count is None or not ended or document.key in count.changed:
             self._drop(document.space)
@@ -433,18 +453,17 @@ class Totals:
             older = stands is not None and stands.code_hash != space.code_hash
             may_differ = upgraded or older or (shown, withheld) != (before, was_withheld)
             for name, changes in count.followed.items() if may_differ else ():
-                given = changes.aggregate.given(_unless(withheld, name, shown))
-                was_given = changes.aggregate.given(_unless(was_withheld, name, before))
+                given = changes.given(_unless(withheld, name, shown))
+                was_given = changes.given(_unless(was_withheld, name, before))
                 masked = given is None and count.masks(name, key, stands, shown)
+                if upgraded or (given, given is not None or masked) != (was_given, changes.takes_part(key)):
+                    changes.record(key, index, included=given is not None, masked=masked)
                 changes.masked |= masked
-                takes_part = given is not None or masked
-                if upgraded or (given, takes_part) != (was_given, changes.takes_part(key)):
-                    changes.place(key, index, takes_part=takes_part)
-            if stands is not None and stands.erased_ms:  # cursors must pass the erasure, or its purge would invalidate them
-                for changes in count.followed.values():
+            for changes in count.followed.values():
+                if stands is not None and stands.erased_ms:  # cursors must pass the erasure, or its purge would invalidate them
                     changes.place(key, stands.applied_through, takes_part=False)
-            elif stands is not None and stands.ended_ms:  # likewise, but without revealing a key that never took part
-                for changes in count.followed.values():
+                elif stands is not None and (stands.ended_ms or isinstance(changes, PublicChanges)):
+                    # Likewise, but without revealing a key. A public cursor must pass every change to suit the next leader.
                     changes.passed = max(changes.passed, stands.applied_through)
         if count.lacking != lacked:  # this is part of every response
             self.due += count.standing.take_all()
@@ -543,11 +562,13 @@ class Totals:
                     shown = self._look_at(space, count, key, None, stands)
                     for name, changes in count.followed.items():
                         index = max(stands.applied_through, self._cache.lineage.fork)
-                        given = changes.aggregate.given(_unless(count.withheld.get(key, ()), name, shown))
+                        given = changes.given(_unless(count.withheld.get(key, ()), name, shown))
                         masked = given is None and count.masks(name, key, stands, shown)
-                        changes.masked |= masked
-                        changes.place(key, index, takes_part=given is not None or masked)
+                        changes.record(key, index, included=given is not None, masked=masked)
                 count.after = found[-1][0] if found else None
+                for changes in count.followed.values():
+                    if count.after is None and isinstance(changes, PublicChanges):
+                        changes.published.complete = True
             if self._counts[space.name].busy:
                 self._counts[space.name] = self._counts.pop(space.name)  # round-robin between spaces
                 return False
