@@ -5,7 +5,7 @@ document's history is then read page by page. Simulated time says nothing about 
 
 - The payload of a denied message is never decoded.
 - The row policy is evaluated once per row and viewer, and again only after the row is written.
-- A read that exhausts its budget returns no rows, however many time slices it takes.
+- A read whose row policy is slow returns all of its rows, however many time slices it takes.
 - A history page decodes at most one row more than it returns.
 """
 
@@ -22,8 +22,8 @@ import msgspec
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from cluster.documents.execution.program import DocumentProgram
-from cluster.documents.views.budget import FIELD_STEPS_MAX, FieldBudget
-from cluster.documents.views.evaluator import ERRORS_MEMBER, Evaluator
+from cluster.documents.views.budget import FIELD_STEPS_MAX, RowPass
+from cluster.documents.views.evaluator import Evaluator
 from cluster.errors import PermissionDenied
 from cluster.ids import Principal
 from cluster.node.admin import documents
@@ -41,7 +41,7 @@ SPACE, KEY = "club", "all"
 OWNER: Final = "owner@sim"
 VIEWERS: Final = ("ann@sim", "bob@sim")
 SPENDER: Final = "cat@sim"
-"""A member for whom each policy evaluation is charged a large part of the budget."""
+"""A member for whom each policy evaluation is charged so many steps that the pass is slow."""
 STRANGER: Final = "stranger@elsewhere"
 ROWS: Final = 12
 WRITES: Final = 36
@@ -104,7 +104,7 @@ class _Club:
                 self._intrude()
                 if place >= ROWS:
                     self._scroll(self._source.choice(VIEWERS))
-            self._overspend()
+            self._scroll(SPENDER)
         self._read_history()
 
     def _write(self, number: int) -> None:
@@ -139,16 +139,10 @@ class _Club:
         if (shown, window["total"]) != (sorted(seen[-count:]), len(seen)):
             raise Violation("counted work", f"{who} is shown {shown} of {window['total']} as the last {count} of {seen}")
 
-    def _overspend(self) -> None:
-        reply = self._ask(Kind.READ, SPENDER, b"")
-        view = {} if reply.failure is not None else msgspec.json.decode(reply.payload)
-        if "rows" in view or "rows" not in view.get(ERRORS_MEMBER, ()):
-            raise Violation("counted work", f"a read that exceeds its budget is answered {reply.failure or list(view)}")
-
-    def _asked_policy(self, evaluator: Evaluator, policy: object, row: object, who: Principal, budget: FieldBudget) -> None:
+    def _asked_policy(self, evaluator: Evaluator, policy: object, row: object, who: Principal, cost: RowPass) -> None:
         """Count policy evaluations per evaluator, because evicting a document discards its cached results."""
         if str(who) == SPENDER:
-            budget.steps += 2 * FIELD_STEPS_MAX // ROWS
+            cost.steps += 2 * FIELD_STEPS_MAX // ROWS
         if str(who) not in VIEWERS:
             return  # a viewer of another document
         self._asked[(evaluator, who)] += 1

@@ -835,6 +835,10 @@ class Instance(Protocol):
         """
         return True
 
+    def is_slow(self, who: Principal) -> bool:
+        """Whether the work that `prepare` has left for `who` is so long that other documents must not wait for it."""
+        return False
+
     def view(self, who: Principal, arguments: bytes = b"") -> Payload:
         """Return the view for `who` as a canonical JSON object.
 

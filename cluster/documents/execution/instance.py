@@ -925,6 +925,10 @@ class DocumentInstance:
         """See runtime.Instance."""
         return self._evaluator.prepare(who)
 
+    def is_slow(self, who: Principal) -> bool:
+        """See runtime.Instance."""
+        return self._evaluator.is_slow(who)
+
     def view(self, who: Principal, arguments: bytes = b"") -> Redacted:
         """See runtime.Instance."""
         return self._evaluator.view(who, arguments)

@@ -7,8 +7,8 @@ result. A view function that does not take `who` is computed once for all viewer
 A view function that fails or exceeds its budget is absent from the view. Its entry in `-errors` is an id derived from the
 document and the function's name. The traceback is kept in `failures` for operators.
 
-A read is aborted when the node's guard interrupts it, or when a field's policies exhaust their total budget (`budget.py`). It
-then fails in the same way, but the result is never cached (`cluster.documents.quarantine`).
+A read is aborted when the node's guard interrupts it, or when the record policies of a field exhaust their total budget
+(`budget.py`). It then fails in the same way, but the result is never cached (`cluster.documents.quarantine`).
 
 Invariant: unless a read is aborted, the data sent to a viewer is a function of the state, the viewer and the arguments. A
 policy that fails denies access. No read can change the state or the outcome of a command.
@@ -33,7 +33,7 @@ from cluster.documents.state import Changes, Journal, Record, StateRoot, encode
 from cluster.documents.state.node import hand_out
 from cluster.documents.views.arguments import Arguments, check_arguments
 from cluster.documents.views.author_views import ViewPart, ViewSource
-from cluster.documents.views.budget import ROW_STEPS_MAX, FieldBudget
+from cluster.documents.views.budget import ROW_STEPS_MAX, FieldBudget, RowPass
 from cluster.documents.views.interval import Interval
 from cluster.documents.views.parts import AbortedPart, Part, Patch, Reads, Source, members
 from cluster.documents.views.record_redaction import Policy, Redactor, deny_all
@@ -364,10 +364,12 @@ class Evaluator:
         return policy is not None and not self._policy_reads.get(policy, frozenset()).isdisjoint(written)
 
     def budget(self, name: str, who: Principal) -> FieldBudget:
-        """Create the budget for one viewer's pass over a field. Raises ReadAborted."""
+        """Create one viewer's budget for the record policies of a field, or for events. Raises ReadAborted."""
         return FieldBudget((self._declaration.cls.__module__, self._identity, f"field {name} for {who}"))
 
-    def evaluate_row_policy(self, policy: Policy, row: Record, who: Principal, budget: FieldBudget) -> tuple[bool, Reads]:
+    def evaluate_row_policy(
+        self, policy: Policy, row: Record, who: Principal, budget: FieldBudget | RowPass
+    ) -> tuple[bool, Reads]:
         """Return whether a policy lets a viewer see a row, and the fields that it read. Raises ReadAborted."""
         document, journal = self.document, self._journal
         return self._verdict(policy, lambda: verdict_of(policy(document, hand_out(row, journal.handles()), who)), budget)
@@ -385,7 +387,7 @@ class Evaluator:
         self._policy_reads[policy] = self._policy_reads.get(policy, frozenset()) | reads
         return admitted
 
-    def _verdict(self, policy: Policy, action: Callable[[], bool], budget: FieldBudget) -> tuple[bool, Reads]:
+    def _verdict(self, policy: Policy, action: Callable[[], bool], budget: FieldBudget | RowPass) -> tuple[bool, Reads]:
         """Run a policy for one row or record. Raises ReadAborted."""
         what, steps = _named("policy", policy), self.steps
         self._journal.end_handles()
@@ -411,7 +413,7 @@ class Evaluator:
         return seen
 
     def prepare(self, who: Principal) -> bool:
-        """Do one slice of the work for this viewer's next view. Returns whether the rest can be done without slicing."""
+        """Do one slice of the work for this viewer's next view. Returns whether the rest is cheap."""
         for source in self._sources:
             if isinstance(source, TableSource) and source.asks_rows(self, who):
                 seen = self.viewers.rows_of(source, who)
@@ -420,6 +422,18 @@ class Evaluator:
                 if not is_ready:
                     return False
         return True
+
+    def is_slow(self, who: Principal) -> bool:
+        """Whether `prepare` has left work for this viewer that is too long to finish without interruption."""
+        tables = [source for source in self._sources if isinstance(source, TableSource) and source.asks_rows(self, who)]
+        return any(self.viewers.rows_of(source, who).is_slow for source in tables)
+
+    def report_slow(self, source: TableSource) -> None:
+        """Tell operators that a table's row policy delays its viewers."""
+        text = (
+            "the row policy is too expensive for this many rows, so viewers wait: look up the viewer by key instead of scanning"
+        )
+        self._report(f"field {source.name}", f"  in {_named('policy', source.policy)}\nSlowPolicy: {text}")
 
     def redact_value(self, redactor: Redactor, value: Any, who: Principal) -> Any:
         """Redact a value in the member that is being computed, for `who`. Raises ReadAborted."""
@@ -543,14 +557,17 @@ class Evaluator:
         steps: the budget of the failed code, if it differs from the space's.
         function: the document function to name if the failure was caused by its return value rather than by one of its lines.
         """
-        name = f"{self._identity}\0{what}".encode()
-        error_id = hashlib.blake2b(name, person=b"moot.view", digest_size=8).hexdigest()
         if isinstance(error, ReadAborted):
             text = error.told
         elif isinstance(error, Exhausted):
             text = budget_error(error, self._files, self._settings, steps)
         else:
             text = self._traceback(what, error, function)
+        return self._report(what, text)
+
+    def _report(self, what: str, text: str) -> str:
+        name = f"{self._identity}\0{what}".encode()
+        error_id = hashlib.blake2b(name, person=b"moot.view", digest_size=8).hexdigest()
         if self._last_texts.get(what) != text and len(self.failures) < FAILURES_MAX:
             self._last_texts[what] = text
             self.failures.append(ReadFailure(what, error_id, text))
@@ -572,7 +589,7 @@ def verdict_of(said: object) -> bool:
     return said
 
 
-def _named(kind: str, policy: Policy) -> str:
+def _named(kind: str, policy: Policy | None) -> str:
     return f"{kind} {getattr(policy, '__name__', '')}"
 
 

@@ -2,7 +2,8 @@
 
 Evaluating a policy for every row of a large table takes as long as hundreds of commands. The results are therefore cached per
 viewer, independently of the window, and the policy runs again only for rows that were written. The work can be divided into
-slices, which are measured in steps. All slices of one pass share one budget.
+slices, which are measured in steps. A pass that is too expensive to finish at once is slow: it is reported, and
+continues in slices for as long as it takes.
 
 Invariant: after `follow`, `rows` reflects the policy's current result for every evaluated row.
 """
@@ -16,10 +17,10 @@ from weakref import WeakValueDictionary
 
 from cluster.documents.quarantine import ReadAborted
 from cluster.documents.state import Changes
+from cluster.documents.views.budget import RowPass
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
-    from cluster.documents.views.budget import FieldBudget
     from cluster.documents.views.evaluator import Evaluator
     from cluster.documents.views.tables import TableSource
 
@@ -35,7 +36,7 @@ SLICE_STEPS: Final = 50_000
 CALL_STEPS: Final = 20
 """The overhead of one policy run, in steps, as counted against a slice."""
 RESTARTS_MAX: Final = 2
-"""After this many restarts, a pass finishes without slicing, because the policy may read fields that change constantly."""
+"""After this many restarts, a pass that is not slow finishes at once: the policy may read fields that change constantly."""
 
 
 class SeenRows:
@@ -50,8 +51,8 @@ class SeenRows:
     __slots__ = (
         "__weakref__",
         "_aborted",
-        "_budget",
         "_disordered",
+        "_pass",
         "_restarts",
         "_revision",
         "_slice_left",
@@ -76,21 +77,26 @@ class SeenRows:
         self.asked: frozenset[str] = frozenset()
         self.counted = 0
         self.was_costly = False
-        self._budget: FieldBudget | None = None
-        """The budget of the pass in progress."""
+        self._pass: RowPass | None = None
+        """The cost of the pass in progress."""
         self._slice_left = 0
         self._aborted: tuple[int, ReadAborted] | None = None
         """The revision at which `prepare` was aborted, and the error. `follow` raises it instead of repeating the work."""
 
+    @property
+    def is_slow(self) -> bool:
+        """Whether the pass in progress is too expensive to finish without interruption."""
+        return self._pass is not None and self._pass.is_slow(len(self._unasked))
+
     def prepare(self, evaluator: Evaluator) -> bool:
-        """Evaluate one slice of rows. Returns whether `follow` should now do the rest without slicing."""
+        """Evaluate one slice of rows. Returns whether no rows remain for `follow`."""
         if self._aborted is not None and self._aborted[0] == evaluator.revision:
             return True
         try:
             self._work(evaluator, sliced=True)
         except ReadAborted as aborted:
             self._aborted = evaluator.revision, aborted.with_traceback(None)
-        return not self._unasked or self._restarts >= RESTARTS_MAX
+        return not self._unasked
 
     def follow(self, evaluator: Evaluator) -> None:
         """Bring `rows` up to date. Raises ReadAborted."""
@@ -111,8 +117,10 @@ class SeenRows:
             raise
         finally:
             self.was_costly |= self._slice_left <= 0
+            if self.is_slow:
+                evaluator.report_slow(self._source)
             if not self._unasked:
-                self._budget = None
+                self._pass = None
 
     def _catch_up(self, evaluator: Evaluator) -> None:
         if self._revision == evaluator.revision:
@@ -127,16 +135,16 @@ class SeenRows:
         self._restarts += 1
         self._unasked = list(reversed(evaluator.rows(self._source.name)))
         self._disordered = False
-        self._budget = None
+        self._pass = None
         self.rows, self.asked = {}, frozenset()
 
     def _admits(self, row: Any, evaluator: Evaluator) -> bool:
         assert self._source.policy is not None
-        budget = self._budget = self._budget or evaluator.budget(self._source.name, self._who)
-        steps, cpu_ms = budget.steps, budget.cpu_ms
-        admitted, asked = evaluator.evaluate_row_policy(self._source.policy, row, self._who, budget)
+        cost = self._pass = self._pass or RowPass()
+        steps, spent_ms = cost.steps, cost.spent_ms
+        admitted, asked = evaluator.evaluate_row_policy(self._source.policy, row, self._who, cost)
         # A CPU check by the guard also ends the slice, because the policy may use time that steps do not account for.
-        self._slice_left -= CALL_STEPS + budget.steps - steps if budget.cpu_ms == cpu_ms else SLICE_STEPS
+        self._slice_left -= CALL_STEPS + cost.steps - steps if cost.spent_ms == spent_ms else SLICE_STEPS
         if not asked <= self.asked:
             self.asked |= asked
         return admitted
@@ -146,7 +154,7 @@ class SeenRows:
         if not self._unasked:
             return
         rows, seen, unasked = evaluator.rows(self._source.name), self.rows, self._unasked
-        while unasked and (self._slice_left > 0 or not sliced):
+        while unasked and (self._slice_left > 0 or not sliced or (self._restarts >= RESTARTS_MAX and not self.is_slow)):
             name = unasked.pop()
             row = rows.get(name)
             if row is not None and name not in seen and self._admits(row, evaluator):

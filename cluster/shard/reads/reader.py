@@ -265,12 +265,14 @@ class Reader:
         unanswered.outdated.append((stream, operation))
         return True
 
-    @staticmethod
-    def _prepares(live: LiveDocument, who: Principal, stream: StreamKey, operation: Operation, unanswered: Unanswered) -> bool:
+    def _prepares(
+        self, live: LiveDocument, who: Principal, stream: StreamKey, operation: Operation, unanswered: Unanswered
+    ) -> bool:
         """Return whether the view can be built quickly. If not, do one slice of the work and add the read to `unanswered`."""
         assert live.instance is not None
         if live.instance.prepare(who):
             return True
+        self._observer.report_read_failures(live, who)
         unanswered.met_large = True
         unanswered.begun.append((stream, operation))
         return False

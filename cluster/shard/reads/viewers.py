@@ -51,6 +51,7 @@ class Viewer:
     rights: the document instance's `rights_revision` at the last delta, or -1 if a different instance of the document produced
     that delta.
     takes_crowds: whether the viewer's node supports watch groups.
+    late: whether the viewer has been skipped for lack of credit since its last delta, without a check of the gate.
     crowd: the viewer's watch group, if any. While the viewer is in a group, `epoch` and `index` are stale, and `credit_bytes`
     does not reflect the data sent to the group.
     """
@@ -69,6 +70,7 @@ class Viewer:
     rights: int = -1
     takes_crowds: bool = False
     crowd: WatchGroup | None = None
+    late: bool = False
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ import pytest
 from cluster.core.node_core import NodeCore
 from cluster.documents.quarantine import PAUSE_MS
 from cluster.documents.state.patch import apply_patch
-from cluster.documents.views import seen_rows
+from cluster.documents.views import budget, seen_rows
 from cluster.documents.views.evaluator import Evaluator
 from cluster.session.operations import Consistency, Kind
 from tests.core.waiting import authored
@@ -129,3 +129,33 @@ def test_row_policies_run_in_slices(monkeypatch, how):
         consistency = Consistency.LINEARIZABLE if how == "linearizable" else Consistency.ANY
         assert len(client.result(Kind.READ, "a", consistency=consistency, **DESK)["rows"]) == 60
     assert (sum(runs), max(runs) <= 20) == (60, True)
+
+
+@pytest.mark.parametrize("cause", ["another's command", "its own command", "credit"])
+def test_a_shard_serves_other_documents_while_a_slow_viewer_catches_up(monkeypatch, cause):
+    world, client = authored("desk", ROWS, nodes=1, replication_factor=1)
+    other = world.client()
+    client.result(Kind.SEND, "a", "fill", {"least": 0}, **DESK)
+    credit = 1 if cause == "credit" else 0
+    number = client.submit(Kind.WATCH, "a", index=-1, principal="ann@acme", credit=credit, **DESK)
+    client.reply_to(number)
+    shard_of = client.node.core.router.map.shard_of
+    neighbour = next(key for key in map(str, range(100)) if shard_of("desk", key) == shard_of("desk", "a"))
+    monkeypatch.setattr(seen_rows, "SLICE_STEPS", 1)
+    monkeypatch.setattr(budget, "FIELD_STEPS_MAX", 1)
+    monkeypatch.setattr(budget, "FIELD_STEPS_PER_ROW", 0)
+    ask = Evaluator.evaluate_row_policy
+
+    def asked(*given):
+        world.now_ms += 10
+        return ask(*given)
+
+    monkeypatch.setattr(Evaluator, "evaluate_row_policy", asked)
+    (client if cause == "its own command" else other).result(Kind.SEND, "a", "fill", {"least": 50}, **DESK)
+    if cause == "credit":
+        client.node.core.streams.grant(client.number, number, 1 << 20)
+    else:
+        other.result(Kind.SEND, neighbour, "fill", {"least": 0}, **DESK)
+    assert len(view_of(client, number)["rows"]) == 60
+    world.run_until(lambda: len(view_of(client, number)["rows"]) == 10)
+    assert [failure.channel for failure in client.node.failures] == ["field rows"]

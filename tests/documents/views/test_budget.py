@@ -1,12 +1,15 @@
-"""Tests for policy budgets: the policies of one field share a budget, and row policies run in slices of steps."""
+"""Tests for policy budgets: the record policies of one field share a budget, and row policies run in slices of steps."""
 
+import itertools
 import json
 
 import pytest
 
+from cluster.documents.meter import METER
 from cluster.documents.state.patch import apply_patch
 from cluster.documents.views import budget, seen_rows
 from cluster.ids import Principal
+from cluster.node.guard import Guard
 from tests.documents.conftest import Stage
 from tests.documents.interrupts import hosting
 
@@ -87,18 +90,19 @@ def test_a_cheap_policy_fits_a_table_of_any_size(stage):
     assert ("-errors" in view, len(view["tasks"]), view["newest"]["total"], len(view["cards"])) == (False, 300, 300, 300)
 
 
-def test_a_spent_budget_removes_the_field_until_the_policy_fits_again(stage):
+def test_a_spent_budget_removes_a_field_of_records_until_the_policy_fits_again(stage):
     stage.answer("fill", rows=30, rounds=1)
     projection = stage.instance.projection(ANN)
     view = json.loads(projection.full())
-    for rounds, failed in ((1_000, FIELDS), (2_000, FIELDS), (1, set())):
+    for rounds, failed in ((1_000, {"cards"}), (2_000, {"cards"}), (1, set())):
         changes = stage.run("fill", rows=30, rounds=rounds).changes
         view = apply_patch(view, json.loads(projection.advance([changes])))
         assert view == json.loads(stage.instance.view(ANN))
         assert (set(view.get("-errors", ())), FIELDS - view.keys()) == (failed, failed)
     failures = {failure.what: failure.error for failure in stage.instance.read_failures()}
     assert failures.keys() == {f"field {name}" for name in FIELDS}
-    assert "in policy may_see\nBudgetExceeded" in failures["field tasks"]
+    assert "in policy may_turn\nBudgetExceeded" in failures["field cards"]
+    assert "in policy may_see\nSlowPolicy" in failures["field tasks"]
 
 
 def test_no_slice_is_long_however_many_rows_were_written(stage):
@@ -113,15 +117,34 @@ def test_no_slice_is_long_however_many_rows_were_written(stage):
         assert list(view["newest"]["rows"]) == [str(first + number) for number in (97, 98, 99)]
 
 
-def test_slices_share_the_budget_and_a_viewer_does_not_spend_it_again_at_once(stage, host):
+def test_a_viewer_does_not_spend_the_budget_of_records_again_at_once(stage, host):
     stage.answer("fill", rows=30, rounds=1_000)
-    assert len(slices_of(stage.instance, ANN)) > 2
-    assert json.loads(stage.instance.view(ANN))["-errors"].keys() == FIELDS
-    stage.instance.steps_read()
-    stage.answer("add", first=30, rows=1)
-    assert json.loads(stage.instance.view(ANN))["-errors"].keys() == FIELDS
-    assert stage.instance.steps_read() == 0
-    assert sum(slices_of(stage.instance, BOB)) > 0
+    for who, is_spent in ((ANN, False), (ANN, True), (BOB, False)):
+        slices_of(stage.instance, who)
+        assert json.loads(stage.instance.view(who))["-errors"].keys() == {"cards"}
+        assert (stage.instance.steps_read() == 0) is is_spent
+
+
+def test_a_slow_pass_stays_in_slices_however_often_it_restarts(stage):
+    for _ in range(2 * seen_rows.RESTARTS_MAX + 2):
+        stage.answer("fill", rows=30, rounds=1_000 + stage.index)
+        assert (stage.instance.prepare(ANN), stage.instance.is_slow(ANN)) == (False, True)
+        assert stage.instance.steps_read() <= 2 * seen_rows.SLICE_STEPS
+    assert max(slices_of(stage.instance, ANN)) <= 3 * seen_rows.SLICE_STEPS
+    assert not stage.instance.is_slow(ANN)
+    assert len(json.loads(stage.instance.view(ANN))["tasks"]) == 30
+
+
+def test_the_guard_makes_a_long_pass_slow_but_does_not_abort_it(monkeypatch):
+    """Each run takes 0.1 s that its steps do not account for, as unmetered operations of format 3 can."""
+    guard = Guard(1_000, 1 << 40, 10_000, cpu_s=itertools.count(0, 0.1).__next__)
+    monkeypatch.setattr(METER, "on_print", lambda line: guard.look(None))
+    stage = Stage(BOARD.replace("    return True", "    print()\n    return True"), format=3)
+    stage.create()
+    stage.answer("add", first=0, rows=50)
+    assert len(slices_of(stage.instance, ANN)) > 50
+    assert len(json.loads(stage.instance.view(ANN))["tasks"]) == 50
+    assert {"SlowPolicy" in failure.error for failure in stage.instance.read_failures()} == {True}
 
 
 def test_readers_of_a_small_table_leave_nothing_in_memory(stage):
