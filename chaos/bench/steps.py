@@ -154,7 +154,7 @@ def bench_steps(
             took = time.process_time() - began
         finally:
             gc.enable()
-        assert (outcome.code, outcome.steps) == (Code.BUDGET, steps), (operation, outcome.error)
+        assert (outcome.code, outcome.steps >= steps) == (Code.BUDGET, True), (operation, outcome.error)
         found.append({"operation": operation, "seconds": round(took * BUDGET / steps, 3)})
     found.sort(key=lambda row: -row["seconds"])
     return {"machine": machine(), "steps": steps, "budget": BUDGET, "operations": found}

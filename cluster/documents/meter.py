@@ -4,6 +4,10 @@ Each process has one meter, because commands run serially on one thread. Only wo
 instrumentation inserts statements into author code that decrement `METER.steps_left`. Functions whose cost depends on their
 input call `charge` before doing the work. A step is roughly one statement, one call or one element of a collection literal.
 
+Work that an earlier bundle format did for free must not use up the budget of code that was written for that format. From
+format 5 on, it is therefore charged to a separate allowance first (`charge_since`, `with_allowance`). Steps that the allowance
+covers are added to the budget as they are used, so every count of used steps includes them.
+
 Invariant: once a limit is reached, every subsequent step raises until `end`. A handler that catches the exception cannot
 continue, and its command is rolled back. The counts depend only on the author's source and the values, never on the
 interpreter, the clock or the machine.
@@ -18,9 +22,11 @@ import decimal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn, TypeVar
 
 from cluster.ids import let_principals_equal_text
+
+T = TypeVar("T")
 
 ITEMS_PER_STEP: Final = 8
 """Number of characters or elements that can be copied per step."""
@@ -30,6 +36,9 @@ CHECKED_PER_STEP: Final = 512
 
 VISITED_PER_STEP: Final = 4
 """Number of elements that a loop in Moot's own code can visit per step."""
+
+ALLOWANCE_PER_STEP: Final = 2
+"""The size of the allowance for formerly free work, as a multiple of the budget. It also multiplies the longest run time."""
 
 PRINTED_CHARACTERS_MAX: Final = 16 * 1024
 """Maximum number of characters that one command may `print` to the document's log."""
@@ -100,6 +109,7 @@ class Meter:
 
     steps_left, calls_left: the remaining budgets for steps and for call depth. A negative value means that the budget is
     exhausted.
+    allowance_left: the remaining allowance for formerly free work. It is 0 before bundle format 5.
     semantics: the bundle format of the running code (see `SEMANTICS`).
     zoned: whether the running code has time zone rules, which makes times slower to compare.
     limit: the name of the limit that was reached, or empty.
@@ -126,6 +136,7 @@ class Meter:
     steps_left: int = _UNMETERED
     calls_left: int = _UNMETERED
     steps_allowed: int = _UNMETERED
+    allowance_left: int = 0
     semantics: int = SEMANTICS
     _outer_semantics: int = SEMANTICS
     zoned: bool = False
@@ -169,6 +180,7 @@ class Meter:
             self._outer_decimals = decimal.getcontext()
             decimal.setcontext(FIXED_DECIMALS)
         self.steps_left = self.steps_allowed = steps
+        self.allowance_left = ALLOWANCE_PER_STEP * steps if semantics >= 5 else 0
         self.calls_left = depth
         self.run += 1
         self._outer_semantics = self.semantics
@@ -194,6 +206,7 @@ class Meter:
         self.semantics = self._outer_semantics
         used = self.steps_used if self.limit else self.steps_allowed - self.steps_left
         self.steps_allowed = self.steps_left = self.calls_left = _UNMETERED
+        self.allowance_left = 0
         self.limit = ""
         return used
 
@@ -201,6 +214,8 @@ class Meter:
         """Increase the budget, for work that is proportional to the state rather than to the command."""
         self.steps_allowed += steps
         self.steps_left += steps
+        if self.semantics >= 5:
+            self.allowance_left += ALLOWANCE_PER_STEP * steps
 
     def interrupt(self, fault: Fault) -> NoReturn:
         """Abort the command or read with a fault. Every later step raises too, so no `finally` block can continue."""
@@ -248,11 +263,12 @@ class FixedDecimals:
 @contextmanager
 def uncounted() -> Iterator[None]:
     """Suspend metering, for work that happens once per process and is therefore not part of every replay."""
-    steps_left, METER.steps_left = METER.steps_left, _UNMETERED
+    left = METER.steps_left, METER.allowance_left
+    METER.steps_left, METER.allowance_left = _UNMETERED, 0
     try:
         yield
     finally:
-        METER.steps_left = steps_left
+        METER.steps_left, METER.allowance_left = left
 
 
 def charge(steps: int) -> None:
@@ -269,27 +285,54 @@ def charge_items(count: int) -> None:
         METER.exhausted()
 
 
+def charge_since(semantics: int, steps: int) -> None:
+    """Charge for work that is free before bundle format `semantics`: first to the allowance, then to the budget."""
+    if METER.semantics >= semantics:
+        covered = steps if steps < METER.allowance_left else METER.allowance_left
+        METER.allowance_left -= covered
+        METER.steps_allowed += covered
+        METER.steps_left = steps_left = METER.steps_left - steps + covered
+        if steps_left < 0:
+            METER.exhausted()
+
+
+def with_allowance(function: Callable[..., T], /, *arguments: Any, **named: Any) -> T:
+    """Call a metered function in a place where an earlier bundle format did not, and charge the allowance first."""
+    lent, before = METER.allowance_left, METER.steps_left
+    if not lent:
+        return function(*arguments, **named)
+    METER.allowance_left = 0
+    METER.steps_allowed += lent
+    METER.steps_left += lent
+    try:
+        return function(*arguments, **named)
+    finally:
+        unused = max(METER.steps_left - before, 0)
+        METER.allowance_left += unused
+        METER.steps_allowed -= unused
+        METER.steps_left -= unused
+
+
 def charge_copied(count: int) -> None:
     """Charge for copying `count` values into or out of the state. Free in format 1. Raises Exhausted."""
-    if METER.semantics >= 2:
-        charge_items(count)
+    charge_since(2, count // ITEMS_PER_STEP)
 
 
 def charge_checked(size: int) -> None:
     """Charge for validating or comparing a string of `size` characters. Free before format 3. Raises Exhausted."""
-    if size >= CHECKED_PER_STEP and METER.semantics >= 3:
-        charge(size // CHECKED_PER_STEP)
+    if size >= CHECKED_PER_STEP:
+        charge_since(3, size // CHECKED_PER_STEP)
 
 
 def charge_visited(count: int) -> None:
     """Charge for iterating over `count` elements. Free before format 4. Raises Exhausted."""
-    if count >= VISITED_PER_STEP and METER.semantics >= 4:
-        charge(count // VISITED_PER_STEP)
+    if count >= VISITED_PER_STEP:
+        charge_since(4, count // VISITED_PER_STEP)
 
 
 def check_affordable(steps: int) -> None:
     """Raise Exhausted early if the budget cannot cover `steps` that will be charged later. No effect before format 4."""
-    if steps > METER.steps_left and METER.semantics >= 4:
+    if steps > METER.steps_left + METER.allowance_left and METER.semantics >= 4:
         charge(steps)
 
 

@@ -17,7 +17,7 @@ from cluster.documents.declaration.newer_values import Defaults, without_unknown
 from cluster.documents.declaration.safe_integers import safe_integers_of, unsafe_integer
 from cluster.documents.execution.blobs import sent_form
 from cluster.documents.handlers.context import NOTHING, Command, Maybe
-from cluster.documents.meter import METER, charge
+from cluster.documents.meter import METER, charge, charge_since
 from cluster.documents.runtime import CONSTRUCT_CHANNEL
 from cluster.documents.state import FieldSpec, StateType, Tally
 from cluster.documents.state.blob import naming_uploads
@@ -177,7 +177,7 @@ def _paid(payload: bytes) -> dict[str, Any]:
     """Decode a canonical payload and charge for converting its values. Free before format 3. Raises Exhausted."""
     given: dict[str, Any] = canonical_json.decode(payload)
     if METER.semantics >= 3 and len(payload) >= canonical_json.SMALL_BYTES:
-        charge(canonical_json.conversion_steps(given))
+        charge_since(3, canonical_json.conversion_steps(given))
     return given
 
 

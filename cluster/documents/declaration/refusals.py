@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator, Set
 from dataclasses import dataclass
 from typing import Any, Final, get_type_hints
 
+from cluster.documents.meter import with_allowance
 from cluster.documents.sandbox.author_types import TYPES_BY_GUARD
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Dict, List, OrderedSet, Record, Refused, StateType, state_type
@@ -119,7 +120,7 @@ def quotes_hidden(refusal: Refused) -> bool:
     others = [value for value in quoted if id(value) not in carried]
     if not others:
         return False
-    charge_traversal(others)
+    with_allowance(charge_traversal, others)
     try:
         return _form_of(others, whole=False) != _form_of(others, whole=True)
     except (TypeError, ValueError):

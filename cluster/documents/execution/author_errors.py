@@ -16,7 +16,7 @@ from cluster.documents.canonical_json import encodable
 from cluster.documents.declaration.refusals import carried_by, constructor_of, quotes_hidden
 from cluster.documents.handlers.flow_calls import FLOWS_MAX, VARIABLES_BYTES_MAX
 from cluster.documents.handlers.links import KEYS_MAX
-from cluster.documents.meter import METER, Exhausted, Fault
+from cluster.documents.meter import METER, Exhausted, Fault, with_allowance
 from cluster.documents.runtime import ASKS_MAX_BEFORE_3, READ_BYTES_MAX, Invocation, Settings
 from cluster.documents.sandbox.author_types import as_named
 from cluster.documents.sandbox.costs import charge_traversal
@@ -54,7 +54,7 @@ def refusal_body(refusal: Exception) -> dict[str, Any]:
     assert isinstance(refusal, Refused)
     name = type(refusal).__name__
     if METER.semantics >= 2:
-        charge_traversal(refusal._moot_given)
+        with_allowance(charge_traversal, refusal._moot_given)
         arguments = carried_by(refusal)
         hides = is_text_made(refusal, METER.semantics) and (
             arguments != carried_by(refusal, whole=True) or (METER.semantics >= 4 and quotes_hidden(refusal))

@@ -35,7 +35,7 @@ from cluster.documents.handlers.cron_calls import CronCall
 from cluster.documents.handlers.flow_calls import Asked, FlowCalls, Sent
 from cluster.documents.handlers.outbox import made_id
 from cluster.documents.local_time.zones import ZoneInfo
-from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, check_affordable, check_newer
+from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, check_affordable, check_newer
 from cluster.documents.runtime import CONSTRUCT_CHANNEL, MISSING_CHANNEL, UPGRADE_CHANNEL, Invocation, ItemId
 from cluster.documents.state import Event, OrderedSet, Table
 from cluster.ids import Position, Principal
@@ -225,7 +225,7 @@ class Maybe(Generic[T]):
         """The truth value of `value`, so both a missing answer and False are falsy. In format 1, every Maybe is truthy."""
         value: object = self.value
         while type(value) is Maybe and METER.semantics >= 4:  # recursion could overflow the stack
-            charge(1)
+            charge_since(4, 1)
             value = value.value
         return METER.semantics < 2 or bool(value)
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from cluster.documents.local_time.zones import ZoneInfo
-from cluster.documents.meter import METER
+from cluster.documents.meter import METER, with_allowance
 from cluster.ids import Principal
 
 _ORDERED: Final = frozenset({bool, int, float, Decimal, str, bytes, date, datetime, time, timedelta, UUID, Principal})
@@ -31,8 +31,9 @@ def sort(items: list[Any], key: Callable[[Any], Any] | None = None, reverse: boo
     reverse = bool(reverse)  # Python 3.11 accepts only integers
     keys = items if key is None else [key(item) for item in items]
     if not is_totally_ordered(keys):
-        places = list(range(len(keys)))
-        places = _merge_sorted(places[::-1], keys)[::-1] if reverse else _merge_sorted(places, keys)
+        places, order = list(range(len(keys))), -1 if reverse else 1
+        # The interpreter's sort may call the author's `__lt__` less often.
+        places = with_allowance(_merge_sorted, places[::order], keys)[::order]
     elif key is None:
         items.sort(reverse=reverse)
         return

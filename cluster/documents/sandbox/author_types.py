@@ -9,7 +9,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from cluster.documents.local_time.zones import ZoneInfo
-from cluster.documents.meter import ITEMS_PER_STEP, METER, charge
+from cluster.documents.meter import ITEMS_PER_STEP, METER, charge_since, with_allowance
 from cluster.documents.portable.newer_letters import has_newer
 from cluster.documents.sandbox.constants import ORDINARY
 from cluster.documents.state import Dict, List, Text
@@ -147,7 +147,7 @@ class ChargingAlias(GenericAlias):
     """A generic alias such as `list[int]` that is used as a value. Calling it is metered."""
 
     def __call__(self, /, *arguments: Any, **named: Any) -> Any:
-        return GUARDS_BY_TYPE[self.__origin__](*arguments, **named)
+        return with_allowance(GUARDS_BY_TYPE[self.__origin__], *arguments, **named)
 
 
 ChargingAlias.__name__ = ChargingAlias.__qualname__ = "GenericAlias"
@@ -163,7 +163,7 @@ class _ChargingUuid(type):
     def __call__(cls, *arguments: Any, **named: Any) -> UUID:
         if METER.semantics >= 2:
             for given in (*arguments, *named.values()):
-                charge(len(given) // ITEMS_PER_STEP if isinstance(given, str) else 0)
+                charge_since(2, len(given) // ITEMS_PER_STEP if isinstance(given, str) else 0)
                 if isinstance(given, str) and has_newer(given) and METER.semantics >= 4:
                     raise ValueError("badly formed hexadecimal UUID string")
         made = UUID(*arguments, **named)

@@ -22,7 +22,17 @@ from types import FunctionType, GenericAlias, MethodType, ModuleType
 from typing import Any, Final
 
 from cluster.documents.declaration.document import Document
-from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, check_loading, enter_call, leave_call
+from cluster.documents.meter import (
+    ITEMS_PER_STEP,
+    METER,
+    charge,
+    charge_items,
+    charge_since,
+    check_loading,
+    enter_call,
+    leave_call,
+    with_allowance,
+)
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.attributes import CHECKED_NAMES, owner_of
 from cluster.documents.portable.newer_letters import JOINERS, NUMERALS, WITHOUT_CAPITALS
@@ -71,7 +81,7 @@ def guarded_method(value: Any, name: str) -> Any:
     if (name in _NAMES_SINCE_4 or type(value) in _TYPES_SINCE_4) and METER.semantics >= 4:
         found = _guarded_since_4(value, name)
         if found is not None:
-            return found
+            return found if kind is type and value in _CLASS_METHODS else _formerly_free(found)
     if guards is not None:
         if name == "fromhex" and kind is bytes and METER.semantics >= PORTABLE_SINCE:
             return _uncharged_fromhex
@@ -86,8 +96,10 @@ def guarded_method(value: Any, name: str) -> Any:
         return _of_moment(value, name)
     if name in IMPORTING_METHODS and kind in _DATES and METER.semantics >= 2:
         return lambda: getattr(value, name)()
-    if kind is type or (isinstance(value, type) and _inherits_guard(value, name)):
+    if kind is type:
         return _of_type(value, name)
+    if isinstance(value, type) and _inherits_guard(value, name):
+        return _formerly_free(_of_type(value, name))
     if kind is ModuleType:
         found = getattr(value, name)
         return GUARDS_BY_TYPE.get(found, found) if isinstance(found, type) else found
@@ -106,6 +118,13 @@ def guarded_method(value: Any, name: str) -> Any:
     elif callable(value) and value in TYPES_BY_GUARD:
         return _of_type(TYPES_BY_GUARD[value], name)
     return getattr(value, name)
+
+
+def _formerly_free(found: Any) -> Any:
+    """Return an attribute that is metered only since bundle format 4. If it is a guard, it charges the allowance first."""
+    if METER.semantics < 5 or not isinstance(found, FunctionType | MethodType | functools.partial):
+        return found
+    return functools.partial(with_allowance, found)
 
 
 def _hashing(method: _Guard) -> _Guard:
@@ -135,7 +154,7 @@ def _of_keyed(method: _Guard, name: str, place: int) -> _Guard:
             return method(charge_hash(items[0]), *items[1:], **named)
         for key in named.values() if name in _QUERIES or len(items) <= place else (items[place],):
             if key.__class__ not in SCALAR_TYPES and not is_small(key):
-                charge_hash(key)
+                with_allowance(charge_hash, key)
         return method(*items, **named)
 
     return hashing
@@ -275,8 +294,8 @@ def _linear(name: str, kinds: tuple[type, ...] = (str, bytes), share: int = ITEM
         charge(1 + len(value) // share)
         if name == "reverse":
             check_mutable(value)
-        if strips and arguments and isinstance(arguments[0], kinds) and METER.semantics >= 4:  # each character is looked up
-            charge(len(arguments[0]) // COMPARED_PER_STEP * (1 + len(value) // COMPARED_PER_STEP))  # type: ignore[arg-type]
+        if strips and arguments and isinstance(arguments[0], kinds):  # each character is looked up
+            charge_since(4, len(arguments[0]) // COMPARED_PER_STEP * (1 + len(value) // COMPARED_PER_STEP))  # type: ignore[arg-type]
         return getattr(kinds[0] if isinstance(value, kinds[0]) else kinds[1], name)(value, *arguments)
 
     return guarded

@@ -10,7 +10,7 @@ import collections
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
-from cluster.documents.meter import METER, charge, charge_items, charge_visited
+from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, charge_visited, with_allowance
 from cluster.documents.portable.searches import search
 from cluster.documents.portable.sorting import is_totally_ordered, sort
 from cluster.documents.sandbox.builtin_methods import guarded_method
@@ -195,7 +195,7 @@ class Deque(collections.deque[Any]):
 
     def __rmul__(self, count: int) -> Any:
         if METER.semantics >= 4 and isinstance(count, int):
-            charge_items(len(self) * max(count, 0))
+            charge_since(4, len(self) * max(count, 0) // ITEMS_PER_STEP)
         return super().__rmul__(count)
 
     def __imul__(self, count: int) -> Any:
@@ -213,7 +213,7 @@ def _linear(name: str) -> Callable[..., Any]:
             charge(len(self) // 2 * (1 + charge_traversal(arguments[0])))
             return search(native.__get__(self), *arguments)
         if name == "__iadd__" and METER.semantics >= 4:
-            return native(self, list_of(*arguments))
+            return native(self, with_allowance(list_of, *arguments))
         if name == "__add__" and isinstance(arguments[0], Deque):
             charge_visited(len(arguments[0]))
         return native(self, *arguments)

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from msgspec import Struct, structs
 
-from cluster.documents.meter import METER, charge, charge_items
+from cluster.documents.meter import METER, charge, charge_items, charge_since, with_allowance
 from cluster.documents.sandbox.author_types import PREFIX, ordinary
 from cluster.documents.sandbox.costs import SCALAR_TYPES, charge_hash, charge_traversal
 from cluster.documents.sandbox.iteration import list_of
@@ -56,7 +56,7 @@ def deepcopy(x: Any) -> Any:
         if part.__class__ in SCALAR_TYPES or part.__class__ is str:
             made = part
         elif id(part) in known:
-            charge(costs.get(id(part), 0))  # after a load, it would be a separate object that is copied again
+            with_allowance(charge, costs.get(id(part), 0))  # after a load, it would be a separate object that is copied again
             made = known[id(part)][1]
         else:
             made = None
@@ -94,8 +94,7 @@ def _copied(value: Any, of_part: Callable[[Any], Any]) -> Any:
 
 def _charge_parts(count: int) -> None:
     """Charge for copying an object with `count` children. This is free before bundle format 3."""
-    if METER.semantics >= 3:
-        charge(OBJECT_STEPS + count // 2)
+    charge_since(3, OBJECT_STEPS + count // 2)
 
 
 def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int]) -> _Copying:
@@ -107,11 +106,11 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
     kind = value.__class__
     if kind in SCALAR_TYPES or isinstance(value, _SHARED) or (kind is Blob and METER.semantics >= 4):
         return value
-    steps_before = METER.steps_left
+    steps_before = METER.steps_charged
     _charge_parts(len(value) if isinstance(value, _CONTAINERS) else 0)
     if isinstance(value, tuple):
         parts = list_of(value)
-        steps = steps_before - METER.steps_left
+        steps = METER.steps_charged - steps_before
         for place, part in enumerate(parts):
             parts[place] = yield part
             steps += costs.get(id(part), 0)
@@ -132,7 +131,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
         made = {} if ordinary(kind) is dict else value.copy()
         known[id(value)] = (value, made)
         for key, part in list_of(value.items()):
-            made[charge_hash(key) if METER.semantics >= 3 else key] = yield part
+            made[with_allowance(charge_hash, key) if METER.semantics >= 3 else key] = yield part
     elif isinstance(value, deque):
         made = value.copy()
         known[id(value)] = (value, made)
@@ -146,7 +145,7 @@ def _copying(value: Any, known: dict[int, tuple[Any, Any]], costs: dict[int, int
         if immutable := is_value(value):
             names = attributes_of(value)
         _charge_parts(2 * len(names))
-        steps = steps_before - METER.steps_left
+        steps = METER.steps_charged - steps_before
         is_struct = isinstance(value, Struct) and METER.semantics >= 4
         made = value.__copy__() if is_struct else object.__new__(kind)
         assign: Callable[[Any, str, Any], None] = structs.force_setattr if is_struct else object.__setattr__

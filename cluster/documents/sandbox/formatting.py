@@ -23,7 +23,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from cluster.documents.local_time.zones import ZoneInfo
-from cluster.documents.meter import METER, charge, charge_items, enter_call, leave_call
+from cluster.documents.meter import METER, charge, charge_items, charge_since, enter_call, leave_call, with_allowance
 from cluster.documents.portable import PORTABLE_SINCE
 from cluster.documents.portable.decimal_format import format_decimal
 from cluster.documents.portable.newer_letters import without_newer
@@ -67,7 +67,7 @@ def text_of(value: object) -> str:
 
 def _text_in_error(value: object) -> str:
     """Return the message that `InvalidName(value)` stores. This is free before bundle format 4."""
-    return text_of(value) if METER.runs and METER.semantics >= 4 else str(value)
+    return with_allowance(text_of, value) if METER.runs and METER.semantics >= 4 else str(value)
 
 
 InvalidName._moot_text_of = _text_in_error
@@ -95,7 +95,7 @@ def quote(string: str, safe: str = "/", encoding: None = None, errors: None = No
 
 def _plain_text(value: object) -> str:
     """Convert an argument that should be a string. Python's own `str` of other values may contain a memory address."""
-    return str(value) if isinstance(value, str | Text) or METER.semantics < 4 else text_of(value)
+    return str(value) if isinstance(value, str | Text) or METER.semantics < 4 else with_allowance(text_of, value)
 
 
 def _as_read(template: str) -> str:
@@ -356,7 +356,7 @@ def _repr_of(value: object, levels: int) -> str:
 def _quoted(text: str) -> str:
     if METER.semantics < 2 or text.isascii():
         return repr(text)
-    charge(len(text))
+    charge_since(2, len(text))
     return portable(repr(text))
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from datetime import date, datetime, time, tzinfo
 from typing import Any, Final
 
-from cluster.documents.meter import METER, charge_items
+from cluster.documents.meter import ITEMS_PER_STEP, charge_items, charge_since
 
 DAYS: Final = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 MONTHS: Final = (
@@ -105,8 +105,7 @@ def ctime(moment: date, /) -> str:
     """moment.ctime()."""
     if not isinstance(moment, datetime):
         moment = datetime.combine(moment, time())
-    if METER.semantics >= 4:
-        charge_items(16 * len(_TOGETHER["c"]))
+    charge_since(4, 16 * len(_TOGETHER["c"]) // ITEMS_PER_STEP)
     return _written(moment, _TOGETHER["c"])
 
 

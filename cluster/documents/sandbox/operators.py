@@ -17,7 +17,7 @@ from functools import partial
 from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any, Final, TypeVar
 
-from cluster.documents.meter import METER, charge, charge_items, charge_visited
+from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, charge_visited, with_allowance
 from cluster.documents.sandbox.constants import ConstantList
 from cluster.documents.sandbox.costs import (
     COMPARED_PER_STEP,
@@ -101,7 +101,7 @@ class _Spliced:
 
     def __setitem__(self, part: slice, values: Iterable[Any]) -> None:
         if values.__class__ in SIZED_TYPES:
-            charge_items(max(len(values) - len(self._items), 0))  # type: ignore[arg-type]
+            charge_since(4, max(len(values) - len(self._items), 0) // ITEMS_PER_STEP)  # type: ignore[arg-type]
             self._items[part] = values
         else:
             self._items[part] = list(metered(values))
@@ -125,8 +125,8 @@ def contains(item: Any, container: Any) -> bool:
         values = [member.value for member in container.__members__.values()]
         return isinstance(item, container) or contains(item, values)  # Python also accepts values since 3.12
     elif kind is not dict and METER.semantics >= 4 and (kind in _VALUE_VIEWS or not hasattr(kind, "__contains__")):
-        steps = _steps_to_compare(item)
-        return item in (each for each in metered(container) if not charge(steps))  # type: ignore[func-returns-value]
+        steps = with_allowance(_steps_to_compare, item)
+        return item in (each for each in metered(container) if not charge_since(4, steps))  # type: ignore[func-returns-value]
     else:
         charge_compare(item)
     return item in container
@@ -288,8 +288,8 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
     if isinstance(base, int) and isinstance(exp, int):
         if mod is not None:
             charge(1 + (abs(exp).bit_length() * bounded(mod).bit_length() >> 5))
-            if exp < 0 and METER.semantics >= 2:
-                charge(2 * FUNCTION_STEPS)
+            if exp < 0:
+                charge_since(2, 2 * FUNCTION_STEPS)
             return pow(base, exp, mod)
         if exp < 0:
             return power(base, exp) if METER.semantics >= 2 else power_of_format_1(float(base), exp)
@@ -308,7 +308,7 @@ def pow_(base: Any, exp: Any, mod: Any = None) -> Any:
     if isinstance(exp, Decimal) and METER.semantics >= 2:
         charge(2 * FUNCTION_STEPS)
     if mod is not None and METER.semantics >= 4:  # the operands are expanded to integers
-        charge_items(sum(abs(each.adjusted()) for each in (base, exp, mod) if isinstance(each, Decimal)))
+        charge_since(4, sum(abs(each.adjusted()) for each in (base, exp, mod) if isinstance(each, Decimal)) // ITEMS_PER_STEP)
     if isinstance(mod, Decimal) and METER.semantics >= 2 and not hasattr(base, "__pow__") and not isinstance(exp, Decimal):
         raise TypeError("unsupported operand types for pow()")  # Python 3.13.0 crashes on it
     return base**exp if mod is None or METER.semantics < 2 else pow(base, exp, mod)

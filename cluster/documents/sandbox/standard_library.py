@@ -24,7 +24,16 @@ from decimal import Decimal
 from types import FunctionType
 from typing import Any, Final, NoReturn
 
-from cluster.documents.meter import METER, charge, charge_visited, check_loading, enter_call, leave_call
+from cluster.documents.meter import (
+    METER,
+    charge,
+    charge_since,
+    charge_visited,
+    check_loading,
+    enter_call,
+    leave_call,
+    with_allowance,
+)
 from cluster.documents.portable.sorting import is_totally_ordered, sort
 from cluster.documents.portable.truth import testable
 from cluster.documents.sandbox import nearest_floats
@@ -212,7 +221,7 @@ def groupby(iterable: Iterable[Any], key: Callable[[Any], Any] | None = None) ->
         members: list[Any] = []
         for item in _each(iterable):
             value = item if key is None else key(item)
-            if members and (charge_compare(value) if METER.semantics >= 2 else value) == current:
+            if members and (with_allowance(charge_compare, value) if METER.semantics >= 2 else value) == current:
                 members.append(item)
                 continue
             if members:
@@ -494,7 +503,7 @@ def lcm(*integers: int) -> int:
         return math.lcm(*integers)
     found = 1
     for each in integers:
-        charge(1)
+        charge_since(2, 1)
         found = bounded(math.lcm(found, each))
     return found
 
@@ -579,7 +588,7 @@ def assert_never(arg: Any, /) -> NoReturn:
     """typing.assert_never. Python's own message could include the value's memory address."""
     if METER.semantics < 4:
         typing.assert_never(arg)
-    raise AssertionError(f"Expected code to be unreachable, but got: {repr_of(arg)}")
+    raise AssertionError(f"Expected code to be unreachable, but got: {with_allowance(repr_of, arg)}")
 
 
 # statistics

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sized
 from types import GenericAlias
 from typing import Any, Final, NoReturn
 
-from cluster.documents.meter import METER, charge
+from cluster.documents.meter import METER, charge_since, with_allowance
 from cluster.documents.sandbox.author_types import GUARDS_BY_TYPE, ChargingAlias
 from cluster.documents.sandbox.collection_types import DefaultDict, Deque, OrderedDict
 from cluster.documents.sandbox.instrument import TYPE_MAKERS
@@ -38,7 +38,7 @@ class _TypedDictMeta(type):
     def __call__(cls, /, *arguments: Any, **named: Any) -> Any:
         if cls is TypedDict:
             return _typed_dict(*arguments, **named)
-        return GUARDS_BY_TYPE[dict](*arguments, **named) if arguments else named
+        return with_allowance(GUARDS_BY_TYPE[dict], *arguments, **named) if arguments else named
 
     def __subclasscheck__(cls, other: object) -> NoReturn:
         raise TypeError("TypedDict does not support instance and class checks")
@@ -52,7 +52,9 @@ TypedDict: Final = _TypedDictMeta("TypedDict", (dict,), {"__module__": "typing"}
 
 def _typed_dict(typename: str, fields: Any, /, *, total: bool = True) -> type:
     """`TypedDict("Shape", {"sides": int})`."""
-    return _TypedDictMeta(typename, (TypedDict,), {"__annotations__": GUARDS_BY_TYPE[dict](fields), "__module__": "typing"})
+    return _TypedDictMeta(
+        typename, (TypedDict,), {"__annotations__": with_allowance(GUARDS_BY_TYPE[dict], fields), "__module__": "typing"}
+    )
 
 
 _MAKERS: Final = frozenset(
@@ -66,7 +68,7 @@ def type_maker(function: Any) -> Any:
         return function
 
     def charging(*arguments: Any, **named: Any) -> Any:
-        charge(TYPE_STEPS)
+        charge_since(4, TYPE_STEPS)
         return function(*map(_paid, arguments), **{name: _paid(each) for name, each in named.items()})
 
     return charging
@@ -86,9 +88,9 @@ def _member(cls: type[enum.Enum], value: object) -> enum.Enum:
 
 def _paid(argument: Any) -> Any:
     if isinstance(argument, Iterator):
-        argument = list_of(argument)
+        argument = with_allowance(list_of, argument)
     if isinstance(argument, Sized):
-        charge(len(argument) * (CHARACTER_STEPS if isinstance(argument, str) else MEMBER_STEPS))
+        charge_since(4, len(argument) * (CHARACTER_STEPS if isinstance(argument, str) else MEMBER_STEPS))
     return argument
 
 

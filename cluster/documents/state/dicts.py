@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, MutableMapp
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
-from cluster.documents.meter import METER, charge, charge_copied, charge_visited
+from cluster.documents.meter import METER, charge_copied, charge_since, charge_visited
 from cluster.documents.state.errors import known_as
 from cluster.documents.state.journal import ADD, REMOVE, REPLACE, Journal
 from cluster.documents.state.large_values import charge_key
@@ -356,7 +356,7 @@ class Dict(Keyed, MutableMapping[K, V]):
 
 def _charged(pairs: Iterable[Any]) -> Iterator[Any]:
     for pair in pairs:
-        charge(PUT_STEPS)
+        charge_since(4, PUT_STEPS)
         yield pair
 
 

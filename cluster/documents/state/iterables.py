@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeVar
 
-from cluster.documents.meter import METER, charge, check_affordable
+from cluster.documents.meter import METER, charge_since, check_affordable
 
 T = TypeVar("T")
 
@@ -26,7 +26,7 @@ def metered(items: Iterable[T]) -> Iterable[T]:
 
 def _charging(iterator: Iterator[T]) -> Iterator[T]:
     for item in iterator:
-        charge(1)
+        charge_since(4, 1)
         yield item
 
 

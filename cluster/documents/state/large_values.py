@@ -11,7 +11,7 @@ from itertools import chain
 from types import GenericAlias, UnionType
 from typing import Any, Final, TypeVar
 
-from cluster.documents.meter import METER, charge
+from cluster.documents.meter import METER, charge_since
 
 T = TypeVar("T")
 
@@ -38,7 +38,7 @@ def charge_parts(value: object, parts_of: Callable[[Any], Iterable[object]]) -> 
         below = []
         for part in chain.from_iterable(map(parts_of, level)):
             if (free := free - 1) < 0:
-                charge(1)
+                charge_since(4, 1)
             if type(part) not in FLAT_TYPES:
                 below.append(part)
         if not (level := below):

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, TypeVar
 
-from cluster.documents.meter import ITEMS_PER_STEP, METER, Stored, charge, charge_visited
+from cluster.documents.meter import ITEMS_PER_STEP, METER, Stored, charge_since, charge_visited
 from cluster.documents.state.errors import StaleHandle
 from cluster.documents.state.journal import Journal, Lifetime
 
@@ -203,5 +203,4 @@ def check_immutable(depth: int, parts: int) -> None:
     """
     if depth > 1 or parts >= ITEMS_PER_STEP:
         check_depth(depth)
-        if METER.semantics >= 3:
-            charge(1 + parts // ITEMS_PER_STEP)
+        charge_since(3, 1 + parts // ITEMS_PER_STEP)

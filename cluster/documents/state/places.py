@@ -21,7 +21,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.documents.meter import METER, charge
+from cluster.documents.meter import METER, charge, charge_since
 from cluster.documents.state.errors import StaleHandle, StoredTwice
 from cluster.documents.state.journal import Journal, Path, Shared, Write
 from cluster.documents.state.node import Node, check_depth, set_lifetime, set_parent, set_slot
@@ -37,8 +37,8 @@ _WRITTEN_PER_STEP: Final = 1 << WRITTEN_SHIFT
 
 def charge_written(size: int) -> None:
     """Charge for writing a value of this size. Writes are free in bundle format 1."""
-    if size >= _WRITTEN_PER_STEP and METER.semantics >= 2:
-        charge(size >> WRITTEN_SHIFT)
+    if size >= _WRITTEN_PER_STEP:
+        charge_since(2, size >> WRITTEN_SHIFT)
 
 
 def depth_of(node: Node) -> int:

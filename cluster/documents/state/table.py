@@ -21,11 +21,14 @@ from typing import Any, Final, Generic, NoReturn, TypeVar, overload
 from cluster.documents.meter import (
     ITEMS_PER_STEP,
     METER,
+    VISITED_PER_STEP,
     charge_checked,
+    charge_since,
     charge_visited,
     check_affordable,
     check_newer,
     uncounted,
+    with_allowance,
 )
 from cluster.documents.portable.sorting import sort
 from cluster.documents.state.dicts import Dict, DictType, Keyed
@@ -50,6 +53,8 @@ ROW_ID_MAX = 2**64 - 1
 ID_DRAWS_MAX = 64
 LOOKED_UP = 4
 """The steps charged for one index lookup."""
+LISTED_PER_STEP: Final = 32
+"""The rows that `values` lists for one step, from bundle format 5 on."""
 INSTEAD: Final = {
     **dict.fromkeys(("append", "add", "insert"), "write put(row)"),
     **dict.fromkeys(("extend", "update"), "put the rows one by one: for row in rows: table.put(row)"),
@@ -156,11 +161,12 @@ class Table(Keyed, Generic[R]):
     def values(self) -> list[R]:
         """All rows."""
         check_newer()
-        charge_visited(len(self))
+        charge_since(4, len(self) // (LISTED_PER_STEP if METER.semantics >= 5 else VISITED_PER_STEP))
         rows, lifetime = list(self._items.values()), self._lifetime
         if lifetime is not None:
             for row in rows:
-                set_lifetime(row, lifetime)
+                if row._lifetime is not lifetime:
+                    set_lifetime(row, lifetime)
         return rows
 
     def items(self) -> list[tuple[Any, R]]:
@@ -264,7 +270,7 @@ class Table(Keyed, Generic[R]):
             names = indexes.names(field, equals[field], self._items, lifetime.journal)
         except TypeError:
             return None
-        self._charge(LOOKED_UP)
+        with_allowance(self._charge, LOOKED_UP)
         return names
 
     def _moot_check_wanted(self, equals: dict[str, Any]) -> None:

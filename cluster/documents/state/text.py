@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
-from cluster.documents.meter import CHECKED_PER_STEP, METER, charge, charge_checked
+from cluster.documents.meter import CHECKED_PER_STEP, METER, charge_checked, charge_since
 from cluster.documents.state.errors import StaleEdit, StaleHandle
 from cluster.documents.state.iterables import affordable_list
 from cluster.documents.state.journal import SPLICE, Journal
@@ -83,8 +83,8 @@ class Text(Node):
     def _charge(self, amount: int) -> None:
         if self._lifetime is not None and self._lifetime.journal is not None:
             super()._charge(amount)
-        elif METER.semantics >= 2:  # detached, or reached through an ancestor
-            charge(amount)
+        else:  # detached, or reached through an ancestor
+            charge_since(2, amount)
 
     def _content(self) -> str:
         if self._joined is None:
@@ -154,8 +154,8 @@ class Text(Node):
         if journal is None:
             raise StaleHandle("edit requires a Text that is stored in a document")
         later, length = self._later(base, journal)
-        if not later and METER.semantics >= 4:  # otherwise the charge per pair covers the splices
-            charge(PAIR_CHARGE * len(own))
+        if not later:  # otherwise the charge per pair covers the splices
+            charge_since(4, PAIR_CHARGE * len(own))
         for at, delete, insert in own:
             _check_offsets(at, delete)
             _check(insert)

@@ -94,7 +94,7 @@ def test_what_an_author_writes_can_be_sent_also_with_half_a_character(stage: Cal
     ("body", "told"),
     [
         (
-            "while True:\n    self.title += 'x'",
+            "while True:\n    'x' * 800",
             ["document.py, line 10, in go", "BudgetExceeded: the steps limit was reached: 500"],
         ),
         ("return 'x' * 300", ["BudgetExceeded: the answer limit was reached: 256"]),

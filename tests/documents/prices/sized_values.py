@@ -1,5 +1,7 @@
 """The operands of the price test, as expressions of author code in a size `n`, and the document that holds its state."""
 
+import re
+
 SOURCE = """
 import zoneinfo
 from datetime import timedelta
@@ -67,6 +69,16 @@ def drained(items):
     for _ in items:
         pass
 """
+
+PORTABLE_SOURCE = (
+    re.sub(r"import zoneinfo\n| +frozen: .*\n| +async def .*\n.*\n", "", SOURCE)
+    .replace(
+        "moot import *",
+        "cluster import Command, Document, Event, Maybe, OrderedSet, Record, Table, Tally, Text, anyone, field, on, read",
+    )
+    .replace("self.frozen, self.scores, self.body = tuple(range(n)),", "self.scores, self.body =")
+)
+"""The same document for every bundle format: without time zones, flows and a tuple in its state."""
 
 SIZED = [
     *[

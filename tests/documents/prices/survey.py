@@ -1,6 +1,7 @@
 """A survey that calls everything reachable from document code with large values, and compares work with steps charged.
 
     python -m tests.documents.prices.survey count [PATTERN]   prints each call that is charged too little, or has no recipe
+    python -m tests.documents.prices.survey compare [PATTERN] prints each call that uses more of the budget than it used to
     python -m tests.documents.prices.survey time [PATTERN]    prints the CPU time of a step for each call, slowest first
 
 The names come from the allowlist, by way of the differential test. A recipe is a call that succeeds with small values; most are
@@ -10,6 +11,7 @@ Work is counted in lines of Python and in allocated bytes. `count` runs in a pro
 time, because a missing charge may need more of both than the machine has.
 """
 
+import ast
 import contextlib
 import functools
 import gc
@@ -21,7 +23,9 @@ import sys
 import time
 import tracemalloc
 import warnings
+from collections import Counter
 from collections.abc import Iterator, Sized
+from concurrent.futures import Future
 from operator import length_hint
 from pathlib import Path
 from random import Random
@@ -52,6 +56,7 @@ from tests.documents.prices.sized_values import (
     NEVER_SUCCEEDS,
     ONCE_UNCHARGED,
     PLANTED,
+    PORTABLE_SOURCE,
     RECEIVERS,
     RECIPES,
     SIZED,
@@ -63,6 +68,8 @@ from tests.seeds import share
 SMALL, MEDIUM, LARGE = 3, 200, 4_000
 STEPS = 80
 """The budget of a call. It pays for most operations on a medium value, and for few on a large one."""
+COMPARED_STEPS = 3_000
+"""The budget of a call whose cost is compared between bundle formats."""
 STEPS_FREE = 6
 LINES_FREE, LINES_PER_STEP = 3_000, 500
 BYTES_FREE, BYTES_PER_STEP = 24_000, 8_192
@@ -78,6 +85,8 @@ MEMORY_MAX, CALL_CPU_S_MAX = 1 << 29, 20
 ARGUMENTS = [*SIZED, *FIXED]
 REPLACED = replaced_methods(SEMANTICS)
 _OF_COMMAND = re.compile(r"self\.|ctx")
+MISSING = (ImportError, NameError, AttributeError, TypeError)
+"""The errors of code that uses a feature of a later bundle format."""
 LINTED = lint_rules.ATTRIBUTES.keys() - lint_rules.NEWER_ATTRIBUTES
 
 
@@ -114,19 +123,35 @@ class TooMuchWork(BaseException):
     """An exception that aborts a call that has executed more lines than any budget in the test allows."""
 
 
-class Lab:
-    """A harness that runs calls inside real commands and rolls them back. It has one document for each size."""
+def statements_of(source):
+    """The top-level statements of a source, with a separate one for each imported name."""
+    for node in ast.parse(source).body:
+        for name in getattr(node, "names", [None]):
+            node.names = [name]
+            yield ast.unparse(node)
 
-    def __init__(self):
+
+class Lab:
+    """A harness that runs calls inside real commands and rolls them back. It has one document for each size.
+
+    format: a bundle format for `PORTABLE_SOURCE`, or 0 for `SOURCE` in the newest.
+    steps: the budget of a call. allowance: its allowance for formerly free work.
+    """
+
+    def __init__(self, format=0, steps=STEPS, allowance=0):
+        self._format, self._steps, self._allowance = format or SEMANTICS, steps, allowance
         self._stages = {}
         self._values = {}
-        stage = Stage(SOURCE.replace("*\n", f"{', '.join(allowed_modules.AUTHOR_NAMES)}\n", 1), Settings(steps_max=10**7))
+        source = PORTABLE_SOURCE if format else SOURCE.replace("*\n", f"{', '.join(allowed_modules.AUTHOR_NAMES)}\n", 1)
+        stage = Stage(source, Settings(steps_max=10**7), format=self._format)
         self._channel = stage.program.declaration.channels["go"]
         self._names = self._channel.function.__globals__
         self._names |= {"spies": lambda count: [Spy(number) for number in range(count)]}
         # Python 3.14 caches the hash of a tuple, so the items are hashed one by one.
         self._names |= {"copy_for_free": list, "hash_for_free": lambda items: sum(map(hash, items))}
-        self._execute(DECLARATIONS)
+        for statement in statements_of(f"from cluster import {', '.join(allowed_modules.AUTHOR_NAMES)}\n{DECLARATIONS}"):
+            with contextlib.suppress(*MISSING if self._format < SEMANTICS else ()):
+                self._execute(statement)
         self.function = functools.cache(self._function)
         for size in (SMALL, MEDIUM, LARGE):
             self._stages[size] = made = object.__new__(Stage)
@@ -136,7 +161,8 @@ class Lab:
             made.answer("go")
 
     def _execute(self, source):
-        exec(compile(instrument(parsed(source.encode())), "prices", "exec", dont_inherit=True), self._names)
+        tree = instrument(parsed(source.encode()), semantics=self._format)
+        exec(compile(tree, "prices", "exec", dont_inherit=True), self._names)
 
     def _function(self, statement, count=0):
         self._execute(f"def probe(self, ctx, n, {', '.join('abcdef'[:count])}):\n    {statement}")
@@ -144,15 +170,19 @@ class Lab:
 
     def inside(self, size, action):
         """The result of `action(document, ctx)` in a command on the document of this size."""
-        results = []
+        result = Future()
 
         def handler(document, ctx):
-            results.append(action(document, ctx))
+            try:
+                result.set_result(action(document, ctx))
+            except Exception as error:
+                result.set_exception(error)
             raise Exhausted("steps")
 
         self._channel.function = handler
+        self._stages[size].index = 2  # every command draws the same random numbers
         self._stages[size].run("go")
-        return results[0]
+        return result.result(timeout=0)
 
     def value(self, expression):
         return self.inside(SMALL, lambda *place: self.function(f"return {expression}")(*place, SMALL))
@@ -183,7 +213,8 @@ class Lab:
                 operands = list(self._operands(call, place))
 
             def make():
-                METER.steps_left = METER.steps_allowed = STEPS
+                METER.steps_left = METER.steps_allowed = self._steps
+                METER.allowance_left = self._allowance
                 try:
                     result = function(*place, 0, *operands)
                     if isinstance(result, Iterator):
@@ -203,11 +234,18 @@ class Lab:
             sizes += [SMALL, *call.sizes]
         if sizes:
             return self.inside(max(sizes), action)
-        METER.begin(STEPS, 64)  # it needs no document, and this is several times faster
+        METER.begin(STEPS, 64, self._format)  # it needs no document, and this is several times faster
         try:
             return action(None, None)
         finally:
             METER.end()
+
+    def cost(self, call):
+        """The steps of the budget that a call uses, or None if it fails or this format lacks one of its operands."""
+        try:
+            return self.run(call, budget_used)
+        except MISSING:
+            return None
 
     def tried(self, statement, operands):
         return self.run(Call(statement, operands, (SMALL,) * len(operands)))
@@ -397,6 +435,30 @@ def count(lab, pattern):
     print(names, calls)
 
 
+def budget_used(make):
+    """The steps of a call that the allowance did not cover, or None if the call fails."""
+    return None if make() else COMPARED_STEPS - METER.steps_left
+
+
+def compare(lab, pattern):
+    """Print each call that uses more of the budget in the newest format than in an earlier one, and at last the totals."""
+    newest = Lab(SEMANTICS, COMPARED_STEPS, Settings().steps_max)
+    earlier = {format: Lab(format, COMPARED_STEPS) for format in range(1, SEMANTICS)}
+    compared = Counter()
+    for name, _, found in operations(lab, pattern):
+        # Earlier formats would not return from a call with a huge value.
+        calls = [call for call in found if not any(each in huge for each in call.operands for huge in HUGE.values())]
+        for call in dict.fromkeys(call._replace(sizes=tuple(min(size, MEDIUM) for size in call.sizes)) for call in calls):
+            if (steps := newest.cost(call)) is None:
+                continue
+            for format, old in earlier.items():
+                if (before := old.cost(call)) is not None:
+                    compared[format] += 1
+                    if steps > before:
+                        print(f"{' '.join(name.split())}\t{format}\t{call}: {before} steps became {steps}", flush=True)
+    print(*(compared[format] for format in earlier))
+
+
 def seconds(make):
     """The CPU time of a default budget of such calls, in a loop that costs one more step. Zero if a call fails."""
     steps, began = 0, 0.0
@@ -425,7 +487,7 @@ def main(mode, pattern=""):
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_MAX, MEMORY_MAX))
     lab = Lab()
     gc.freeze()
-    {"count": count, "time": timed}[mode](lab, pattern)
+    {"count": count, "compare": compare, "time": timed}[mode](lab, pattern)
 
 
 if __name__ == "__main__":

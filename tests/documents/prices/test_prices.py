@@ -3,30 +3,51 @@
 CI runs each recipe and a sample of the other calls. Set ALL_SEEDS=1 to run all of them, which takes some minutes.
 """
 
+import re
 import subprocess
 import sys
 
 import pytest
 
+from cluster.documents.meter import SEMANTICS
 from tests.documents.prices.sized_values import PLANTED
 from tests.pythons import ROOT
 
 pytestmark = pytest.mark.slow
 
 
-def surveyed(*arguments):
-    """The findings as pairs of a name and a text, and the number of names."""
-    command = [sys.executable, "-m", "tests.documents.prices.survey", "count", *arguments]
+DEARER = {
+    1: r"a [!=]= b|.*(f'\{a|'%s' %).*",  # format 2 changed the results: set equality, and the text of ranges and views
+    3: r".*typing\.(Deque|DefaultDict|OrderedDict)\b.*",  # calling these aliases created Python's own, unmetered containers
+}
+"""By bundle format, a pattern for the names that cost less in it, or in an earlier one, than in the newest."""
+
+
+def surveyed(mode):
+    """The findings, each as a list of columns, and the totals."""
+    command = [sys.executable, "-m", "tests.documents.prices.survey", mode]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr[-2000:]
     *findings, totals = done.stdout.splitlines()
-    return [line.split("\t") for line in findings], int(totals.split()[0])
+    return [line.split("\t") for line in findings], [int(total) for total in totals.split()]
 
 
 def test_every_name_has_a_recipe_and_is_charged_for_its_work():
-    findings, names = surveyed()
+    findings, (names, _) = surveyed("count")
     assert names > 900
     planted = {statement: unit for unit, (statement, _) in PLANTED.items()}
     assert [(name, text) for name, text in findings if name not in planted] == []
     for statement, unit in planted.items():
         assert any(name == statement and f" {unit} for " in text for name, text in findings), f"{unit} are not counted"
+
+
+def test_no_call_uses_more_of_the_budget_than_in_an_earlier_format():
+    findings, compared = surveyed("compare")
+    assert len(compared) == SEMANTICS - 1
+    assert min(compared) > 2_500
+    unexpected = [
+        (format, text)
+        for name, format, text in findings
+        if not any(int(format) <= last and re.fullmatch(pattern, name) for last, pattern in DEARER.items())
+    ]
+    assert unexpected == []

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from cluster.documents import meter
 from cluster.documents.runtime import Code, Outcome
 from tests.seeds import thinned
 
@@ -186,7 +187,10 @@ def imports_and_body(name: str) -> tuple[str, str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", thinned(WITHOUT_END, 5))
-def test_work_without_end_uses_up_the_steps_and_is_rolled_back(handler: Handler, name: str) -> None:
+def test_work_without_end_uses_up_the_steps_and_is_rolled_back(
+    handler: Handler, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(meter, "ALLOWANCE_PER_STEP", 0)  # it only postpones the end, and has tests of its own
     top, body = imports_and_body(name)
     memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
     outcome = handler(body, top=top)

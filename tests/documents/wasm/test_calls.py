@@ -291,7 +291,7 @@ def test_a_hostile_module_ends_its_own_command(name: str, kinds: tuple[Callable[
         assert auction.play({"ok": None}).code is Code.OK
         outcome = auction.play({"ok": 1, "log": ["x" * 900]})
         assert outcome.code is code
-        assert outcome.steps == STEPS if told == "steps" else 0 < outcome.steps < STEPS, "it is paid for all the same"
+        assert outcome.steps >= STEPS if told == "steps" else 0 < outcome.steps < STEPS, "it is paid for all the same"
         assert re.search(told, outcome.error if code is Code.FAILED else json.loads(outcome.answer)["limit"])
         assert auction.play({"ok": None}).code is Code.OK
         steps.add(outcome.steps)
