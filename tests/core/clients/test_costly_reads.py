@@ -153,7 +153,9 @@ def test_a_shard_serves_other_documents_while_a_slow_viewer_catches_up(monkeypat
     monkeypatch.setattr(Evaluator, "evaluate_row_policy", asked)
     (client if cause == "its own command" else other).result(Kind.SEND, "a", "fill", {"least": 50}, **DESK)
     if cause == "credit":
+        world.run_until(lambda: not client.node.core._schedule.to_apply)
         client.node.core.streams.grant(client.number, number, 1 << 20)
+        assert client.node.core._schedule.to_apply, "the viewer does not wait for the shard's next event"
     else:
         other.result(Kind.SEND, neighbour, "fill", {"least": 0}, **DESK)
     assert len(view_of(client, number)["rows"]) == 60
