@@ -246,7 +246,7 @@ def test_log_semantics_4_begins_when_protocol_4_is_required() -> None:
     assert [ClusterMetadata(bundle_format=number).semantics for number in (1, 2, 3, 4)] == [1, 2, 3, 4]
     assert ClusterMetadata(protocol=3).semantics == 3
     with pytest.raises(InvalidPayload):
-        run(program, instance, "require", protocol=5)
+        run(program, instance, "require", protocol=6)
 
 
 @pytest.mark.parametrize(("protocol", "at", "kept"), [(4, 500, True), (4, 2000, False), (3, 500, False)])
