@@ -74,9 +74,9 @@ class Ask:
     @overload  # releases 0.1 and 0.2
     def __init__(self, leased: wire.LeasedAsk, answer: Reply, finish: Callable[[Ask], None]) -> None: ...
 
-    def __init__(self, leased: wire.LeasedAsk, answer: Reply, refuse: Any = None, finish: Any = None) -> None:  # type: ignore[misc]
-        if refuse is None or finish is None:
-            refuse, finish = _cannot_refuse, partial(_finish_later, finish or refuse)
+    def __init__(self, leased: wire.LeasedAsk, answer: Reply, refuse: Any = ..., finish: Any = ...) -> None:  # type: ignore[misc]
+        if refuse is ... or finish is ...:
+            refuse, finish = _cannot_refuse, partial(_finish_later, refuse if finish is ... else finish)
         self.document = DocumentId(leased.document.space, leased.document.key)
         self.id = leased.ask
         self.request: Any = _decode(leased.request)

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import aclosing, asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -74,6 +74,13 @@ async def test_an_editor_that_is_given_a_channel_sends_edits_to_it(call, argumen
     edit = {**arguments.get("parameters", {}), "patches": [{"at": 4, "delete": 0, "insert": "m"}], "base": 2}
     notes.send.assert_awaited_once_with("write", edit)
     assert (editor.text, remote) == ("steam", [(0, 0, "s")])
+
+
+async def test_the_number_of_arguments_decides_how_an_ask_is_finished(call):
+    finish = Mock()
+    ask = call(Ask, leased=wire.LeasedAsk(request=b"1"), answer=AsyncMock(), refuse=None, finish=finish)
+    ask.release()
+    finish.assert_called_once_with(ask, 0)
 
 
 async def test_an_ask_without_refuse_is_answered_and_released(call):
