@@ -56,6 +56,7 @@ from cluster.shardmap.recoveries import recorded_system_replica
 from cluster.storage import refused_heals
 from cluster.storage.bundles import BundleStore
 from cluster.storage.engine import Batch, Engine
+from cluster.storage.history import HistoryStore
 from cluster.storage.shard_copy import copy_shard
 
 if TYPE_CHECKING:
@@ -241,6 +242,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         refused_heals=lambda: refused_heals.stored(around.engine),
         read_salvage=partial(read_salvage, around.engine),
         copy_shard=partial(copy_shard, around.engine),
+        history_of=partial(HistoryStore, around.engine),
         now_ms=now_ms,
     )
     return system.core

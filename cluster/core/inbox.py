@@ -34,8 +34,9 @@ from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.quorum_recovery import QuorumRecovery
-from cluster.core.replicas.second_copies import SecondCopies
+from cluster.core.replicas.witnesses import Witnesses
 from cluster.core.routers import ROUTER_ITEMS, check_routed
+from cluster.core.snapshot.retired_history import RetiredHistory
 from cluster.core.snapshot.transfers import NUMBER_MAX, Transfers
 from cluster.documents.state.blob import BLOB_BYTES_MAX, FILE_BYTES_MAX, is_blob_hash
 from cluster.errors import BudgetExceeded, ClusterError, InvalidRequest, RejectedError, StaleRoute
@@ -47,6 +48,7 @@ from cluster.session.failures import failure_of
 from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.apply.aborts import TEXT_CHARACTERS_MAX
 from cluster.shard.divergence import DOCUMENTS_COMPARED_MAX
+from cluster.shard.messages.copies import CopyQuery, CopyReply, RetiredHistoryChunk, RetiredHistoryPull
 from cluster.shard.messages.divergence import (
     AppliedItem,
     CompareRequest,
@@ -77,8 +79,6 @@ from cluster.shard.messages.ready import (
     CloseItem,
     CompiledItem,
     CompileRequest,
-    CopyQuery,
-    CopyReply,
     ForwardItem,
     GrantItem,
     InquiryItem,
@@ -164,7 +164,8 @@ class Inbox:
         lifecycle: ReplicaLifecycle,
         lost_logs: LostLogs,
         recovery: QuorumRecovery,
-        second_copies: SecondCopies,
+        witnesses: Witnesses,
+        retired_history: RetiredHistory,
         halts: Halts,
         aborts: Aborts,
         transfers: Transfers,
@@ -200,8 +201,11 @@ class Inbox:
             # No check: its numbers are only compared with those of local replicas.
             LossItem: Row(lost_logs.on_loss, NODE, identified=True),
             LostItem: Row(lost_logs.on_lost, NODE, identified=True, check=check_placed),
-            CopyQuery: Row(second_copies.on_query, PEER, identified=True),
-            CopyReply: Row(second_copies.on_reply, PEER, identified=True),
+            CopyQuery: Row(witnesses.on_query, PEER, identified=True),
+            CopyReply: Row(witnesses.on_reply, PEER, identified=True),
+            # No check: its numbers are only compared with those of stored rows.
+            RetiredHistoryPull: Row(retired_history.on_pull, PEER, identified=True),
+            RetiredHistoryChunk: Row(retired_history.on_chunk, REPLICA, identified=True),
             ReportItem: Row(placement.on_item, NODE, identified=True, check=check_report),
             OrderItem: Row(placement.on_item, NODE, identified=True, check=check_orders),
             ArchivedItem: Row(self._on_archived, NODE, identified=True),

@@ -62,7 +62,8 @@ from cluster.core.placement.agent import PlacementAgent
 from cluster.core.placement.confchange import ConfigurationChanges
 from cluster.core.replicas.aborts import Aborts
 from cluster.core.replicas.archived_replicas import ArchivedReplicas
-from cluster.core.replicas.aside import CopyShard, ReservesAside
+from cluster.core.replicas.aside import CopiesAside, CopyShard
+from cluster.core.replicas.custody import Custody
 from cluster.core.replicas.failures import ReplicaFailures
 from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.held import HeldReplicas
@@ -75,13 +76,13 @@ from cluster.core.replicas.narrowing import Narrowing
 from cluster.core.replicas.peer_failures import PeerFailures
 from cluster.core.replicas.purger import Purger
 from cluster.core.replicas.quorum_recovery import QuorumRecovery
-from cluster.core.replicas.reserves import Reserves
-from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.splits import SplitExecutor
 from cluster.core.replicas.survivors import Survivors
 from cluster.core.replicas.unquiesce import Unquiescer
+from cluster.core.replicas.witnesses import Witnesses
 from cluster.core.routers import Routers
 from cluster.core.schedule import Schedule
+from cluster.core.snapshot.retired_history import RetiredHistory
 from cluster.core.snapshot.transfers import Transfers
 from cluster.errors import RejectedError
 from cluster.ids import NodeId, ShardId, Term, is_router
@@ -102,6 +103,7 @@ from cluster.shard.model.uploads import Uploads
 from cluster.shard.model.usage import Usage
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import ReadSalvage
+from cluster.storage.history import HistoryStore
 from cluster.storage.refused_heals import RefusedHeal
 
 
@@ -156,6 +158,7 @@ class NodeCore:
         refused_heals: Callable[[], list[RefusedHeal]],
         read_salvage: ReadSalvage,
         copy_shard: CopyShard,
+        history_of: Callable[[ShardId], HistoryStore],
         now_ms: float,
     ) -> None:
         self.node = node
@@ -237,28 +240,31 @@ class NodeCore:
         self.changes = ConfigurationChanges(context)
         self.placement = PlacementAgent(context, self.changes, self.streams, self.routes.leader, config.placement)
         self._held = HeldReplicas(context, held, aside, open_held, transfers, self._outbox, self.document_streams)
-        reserves_aside = ReservesAside(context, files, self._held, copy_shard, read_salvage)
-        second_copies = SecondCopies(context)
-        reserves = Reserves(context, self._held, reserves_aside, second_copies)
-        narrowing = Narrowing(context, self._held, reserves_aside, reserves, second_copies)
-        self._lost_logs = LostLogs(context, self._held, reserves, self.changes, read_salvage, blank=blank)
+        self.copies_aside = copies_aside = CopiesAside(context, files, self._held, copy_shard, read_salvage)
+        retired_history = RetiredHistory(
+            context, transfers.bucket, config.snapshot_chunk_bytes, copies_aside.place_with, history_of
+        )
+        witnesses = Witnesses(context, files, self._held, retired_history)
+        self.custody = Custody(context, self._held, copies_aside, witnesses, read_salvage)
+        narrowing = Narrowing(context, self._held, copies_aside, self.custody, witnesses)
+        self._lost_logs = LostLogs(context, self._held, self.custody, self.changes, read_salvage, blank=blank)
         self.lagging = LaggingReplicas(context, transfers)
         self.halts = Halts(context)
         self.aborts = Aborts(context)
         self.failures = ReplicaFailures(context, self._forget_failed)
         self.divergences = DivergenceDetector(node, self.connected, replicas, divergence_reports)
-        survivors = Survivors(context, self._held, self._lost_logs, reserves_aside, self.divergences.reports, refused_heals)
+        survivors = Survivors(context, self._held, self._lost_logs, copies_aside, self.divergences.reports, refused_heals)
         self.recovery = QuorumRecovery(
-            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, agreed, ended_lines, line_ceiling
+            context, self._held, self._lost_logs, self.custody, copies_aside, survivors, agreed, ended_lines, line_ceiling
         )
+        witnesses.is_ending = self.recovery.is_ending
         self._lifecycle = ReplicaLifecycle(
-            context, self._held, self._lost_logs, reserves, reserves_aside, survivors, self.recovery, self._outbox
+            context, self._held, self._lost_logs, self.custody, copies_aside, self.recovery, self._outbox
         )
         self.archived_replicas = ArchivedReplicas(context, self._held, self._lifecycle, self.recovery, survivors)
         self._splits = SplitExecutor(
             context,
             self._held,
-            reserves,
             narrowing,
             self.routes.locate,
             self.placement.map_sync.report_split,
@@ -296,7 +302,8 @@ class NodeCore:
             lifecycle=self._lifecycle,
             lost_logs=self._lost_logs,
             recovery=self.recovery,
-            second_copies=second_copies,
+            witnesses=witnesses,
+            retired_history=retired_history,
             halts=self.halts,
             aborts=self.aborts,
             transfers=transfers,
@@ -316,7 +323,8 @@ class NodeCore:
             transfers,
             self.divergences,
             self._lifecycle,
-            reserves,
+            self.custody,
+            retired_history,
             narrowing,
             self.halts,
             self.lagging,
@@ -328,7 +336,7 @@ class NodeCore:
         aggregates = Aggregates(context, usage, self.streams)
         self.live_queries = LiveQueries(context, self.streams, aggregates, self.close_stream)
         self._parts_before: tuple[BackgroundTask, ...] = (
-            reserves_aside,
+            copies_aside,
             self._lifecycle,
             self._peer_failures,
             self._unquiescer,

@@ -18,6 +18,7 @@ from cluster.errors import StorageDamaged
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.surveys import NO_GAP, NOWHERE, Continuation, Extent
 from cluster.raft.messages import Configuration
+from cluster.shard.messages.copies import Label
 from cluster.shard.messages.divergence import Divergence
 from cluster.shardmap.map import PLACES_SHARED_MAX, Placement, Shard, ShardMap
 from cluster.storage import keys
@@ -30,6 +31,7 @@ _DIRECTORY = b"\x00directory"
 _PEER_STORE = b"\x00peer-store/"
 _HELD = b"\x00held/"
 _ASIDE = b"\x00aside/"
+_FURTHER_ASIDE = b"\x00further-aside/"
 _BEGUN = b"\x00begun"
 _BLANK = b"\x00blank"
 _BARRED = b"\x00barred/"
@@ -49,10 +51,11 @@ class Held(Struct, frozen=True, array_like=True):
     first: the Raft configuration that applies while the log is empty.
     term: the lowest leader term that this node acknowledges.
     lost: the ID of a local replica that lost its log and whose replacement is not a voter yet. Otherwise 0.
-    why: how the log was lost.
-    reserve: whether the replica in `lost` is a reserve instead of a replica that lost its log. A recovery removed the reserve
-    from its shard, but the node keeps its data.
-    halted_at: the index of the entry whose command halted this reserve, or 0.
+    why: how the log was lost, or why the replica was retired.
+    reserve: whether the replica in `lost` is a retired copy instead of a replica that lost its log.
+    halted_at: the index of the entry whose command halted this retired copy, or 0.
+    labels: what this retired copy holds. None until they have been read from its data.
+    healthy_ms: how much of the time until this retired copy expires has passed. An operator can make it negative.
     """
 
     shard: Shard
@@ -64,10 +67,12 @@ class Held(Struct, frozen=True, array_like=True):
     why: str = ""
     reserve: bool = False
     halted_at: LogIndex = LogIndex(0)
+    labels: tuple[Label, ...] | None = None
+    healthy_ms: int = 0
 
 
 class Phase(IntEnum):
-    """The progress of moving a reserve replica's data from its shard's storage keys to separate keys, or back.
+    """The progress of moving a retired copy's data from its shard's storage keys to separate keys, or back.
 
     During LEAVING, the complete data is under the shard's keys. In the other phases, it is under the separate keys
     (`keys.aside`).
@@ -79,10 +84,18 @@ class Phase(IntEnum):
 
 
 class Aside(Struct, frozen=True, array_like=True):
-    """The persistent metadata of a reserve replica whose data is moved aside so that its shard can have a new local replica."""
+    """The persistent metadata of a retired copy whose data is moved aside so that its shard can have a new local replica.
+
+    place: its storage ID. Release 0.4 stores none, and uses `keys.aside`.
+    """
 
     reserve: Held
     phase: Phase
+    place: ShardId = ShardId(0)
+
+    @property
+    def shard(self) -> ShardId:
+        return self.reserve.shard.shard
 
 
 class Agreed(Struct, frozen=True, array_like=True):
@@ -304,21 +317,29 @@ def remember_held(batch: Batch, one: Held) -> None:
 
 
 def aside(engine: Engine) -> dict[ShardId, Aside]:
-    """Return the reserves whose data has been moved aside or is being moved. Raises StorageDamaged."""
-    pairs = engine.scan(_META, _ASIDE, keys.after_prefix(_ASIDE))
+    """Return the retired copies whose data has been moved aside or is being moved, by storage ID. Raises StorageDamaged."""
+    pairs = [pair for prefix in (_ASIDE, _FURTHER_ASIDE) for pair in engine.scan(_META, prefix, keys.after_prefix(prefix))]
     try:
         found = [msgspec.msgpack.decode(keys.unseal(_META, key, value), type=Aside) for key, value in pairs]
     except msgspec.DecodeError as error:
-        raise StorageDamaged(f"the metadata of this node's reserves cannot be read: {error}") from error
-    return {each.reserve.shard.shard: each for each in found}
+        raise StorageDamaged(f"the metadata of this node's retired copies cannot be read: {error}") from error
+    placed = [msgspec.structs.replace(each, place=each.place or keys.aside(each.shard)) for each in found]
+    return {each.place: each for each in placed}
 
 
 def remember_aside(batch: Batch, one: Aside) -> None:
-    _put(batch, _ASIDE + one.reserve.shard.shard.to_bytes(4, "big"), msgspec.msgpack.encode(one))
+    _put(batch, _aside_key(one), msgspec.msgpack.encode(one))
 
 
-def forget_aside(batch: Batch, shard: ShardId) -> None:
-    batch.delete(_META, _ASIDE + shard.to_bytes(4, "big"))
+def forget_aside(batch: Batch, one: Aside) -> None:
+    batch.delete(_META, _aside_key(one))
+
+
+def _aside_key(one: Aside) -> bytes:
+    """Return the key of a copy's metadata. Release 0.4 sees only the copy in the place that it knows."""
+    if one.place == keys.aside(one.shard):
+        return _ASIDE + one.shard.to_bytes(4, "big")
+    return _FURTHER_ASIDE + one.place.to_bytes(4, "big")
 
 
 def directory(engine: Engine) -> bytes | None:

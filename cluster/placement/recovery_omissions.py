@@ -17,9 +17,7 @@ from cluster.placement.recovery_plan import Origin, ShardRecovery
 from cluster.placement.recovery_sources import (
     Sources,
     forfeiting,
-    forfeiting_ceded,
     forfeiting_history,
-    forfeiting_second,
     skips_terms,
     warned_of_corrupt_log,
 )
@@ -58,14 +56,6 @@ def name_omissions(sources: Sources, orders: Sequence[ShardRecovery]) -> tuple[S
     for stored in sources.doubted:
         for each in continuations.replacing(stored):
             by_id[each.shard] = _naming_unceded_entries(by_id[each.shard], stored)
-    for node, worse in sources.doubled:  # even if both seem intact, because corruption may be found after the plan
-        order = by_id.get(worse.shard)
-        if order is not None and node not in (order.source, *order.forfeited):
-            by_id[order.shard] = forfeiting_second(order, node, worse)
-        elif order is not None and node == order.source and order.dropping:
-            source = sources.replicas(order.shard)[node]
-            if worse.end > source.end and not source.loaded:  # see `Reserves.preserve`
-                by_id[order.shard] = forfeiting_ceded(order)
     seen = set()
     for copy in sorted(_copies(sources), key=lambda each: (each.line, each.last), reverse=True):
         order = by_id.get(copy.shard)

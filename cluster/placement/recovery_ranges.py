@@ -132,8 +132,8 @@ def _unusable_copy(sources: Sources, child: ShardId, node: NodeId, shard: ShardI
 def _check_caught_up(sources: Sources, found: ShardRecovery, lagging: Sequence[StoredCopy]) -> None:
     """Raise an error if a shard without a replica has its best copy in a lagging replica of an ancestor that has a quorum.
 
-    That copy becomes a source once the replica applies the split, or is copied to a reserve before a snapshot. Raises
-    NothingSurvives if a fault or another reserve prevents that, StorageFull if a full disk does, and else StaleConfiguration.
+    That copy becomes a source once the replica applies the split, or is copied aside before a snapshot. Raises
+    NothingSurvives if a fault prevents that, StorageFull if a full disk does, and else StaleConfiguration.
     """
     copies = [each for each in lagging if each.replica.end > found.start and not each.replica.is_corrupt]
     copies = [each for each in copies if found.origin is Origin.NOTHING or each.exceeds(found.continuation)]
@@ -141,7 +141,7 @@ def _check_caught_up(sources: Sources, found: ShardRecovery, lagging: Sequence[S
         return
     copy = max(copies, key=lambda each: (each.start, each.replica.newness))
     node, shard = copy.node, copy.replica.shard
-    if copy.replica.unwell or any((node, shard) == (other, each.shard) for other, each in sources.doubled):
+    if copy.replica.unwell:
         raise _unusable_copy(sources, found.shard, node, shard)
     what = f"the best copy of shard {found.shard} is on {node}, in a replica of shard {shard} that has not applied the split"
     otherwise = f". To give it up, {sources.stopping([node])}" if sources.can_spare([node]) else ""

@@ -89,7 +89,6 @@ class Sources:
     line: the timeline that recovered shards start, or 0 to derive it from `wall_ms`.
     copies: every replica on the survivors' disks, whether or not its shard has a quorum.
     doubted: the copies that may hide a cession, as their nodes report them. All other attributes presume that cession.
-    doubled: each node with two copies of one shard, and the worse of them.
     copies_at: for each hash, the elements of `copies` that cover it.
     """
 
@@ -125,7 +124,6 @@ class Sources:
             for survey in survivors
             for each in (*survey.replicas, *survey.other_copies)
         ]
-        self.doubled = [(survey.node, each) for survey in survivors for each in survey.other_copies]
         self.copies_at = _ByHash([(each.start, each.replica.end, each) for each in self.copies])
         corrupt: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}  # these still vote, although a reserve is the better copy
         for each in self.copies:
@@ -537,22 +535,6 @@ def forfeiting_history(order: ShardRecovery, node: NodeId) -> ShardRecovery:
     """Return `order` with a warning that it gives up a copy with command history that its source is missing."""
     after, last = order.history_gap
     return _giving_up(order, node, f"command history that the source on {order.source} lacks (entries {after + 1} to {last})")
-
-
-def forfeiting_second(order: ShardRecovery, node: NodeId, worse: SurvivingReplica) -> ShardRecovery:
-    """Return `order` with a warning that a node erases the worse of its two copies before the source has a second voter."""
-    which = f"is corrupt ({worse.unwell})" if worse.is_corrupt else "may have data that is missing or corrupt in the first"
-    return _giving_up(
-        order, node, f"a second copy up to entry {worse.extent.index} that {which}, and can keep only one reserve"
-    )
-
-
-def forfeiting_ceded(order: ShardRecovery) -> ShardRecovery:
-    """Return `order` with a warning that its source deletes the ranges that it cedes without keeping a reserve of them."""
-    children = " and ".join(f"shard {each.child}" for each in order.dropping)
-    return _giving_up(
-        order, order.source, f"documents of {children} from before the split, and can keep only its older reserve"
-    )
 
 
 def _giving_up(order: ShardRecovery, node: NodeId, what: str) -> ShardRecovery:

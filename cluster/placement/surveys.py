@@ -374,7 +374,7 @@ class Survey:
     recovered only with the existing state and hash range of the node's replica.
     peers: the other cluster members that it knows of. Empty before release 0.4.
     agreed: for each shard, the last recovery plan that this node has accepted since it last fenced a node.
-    other_copies: for each shard of which it has both a replica and a reserve, the worse of the two copies. The better one is in
+    other_copies: for each shard of which it has several copies, all but the best one, which is in
     `replicas`.
     recorded_replica: the replica ID that the recovery at `recorded` assigned. 0 before release 0.4.
     no_room: the reason why it rejects commands, if it is low on disk space.

@@ -4,8 +4,7 @@ Removal: only a committed configuration proves it. Every ID up to the highest th
 member or can never become one again (Raft trap 12). The proof therefore never expires, and any replica may send it. The
 configuration of a replica that a recovery has loaded proves nothing, because no quorum has committed it.
 
-That proof does not show that the shard still has the replica's data. Only the leader that has just committed the removal
-vouches for that, by naming itself in the notice. After any other notice, the data stays on disk as a reserve.
+That proof does not show that the shard still has the replica's data, which therefore stays on disk as a retired copy.
 
 Lost log: the log is missing an entry that the replica acknowledged, so its disk has lost synced writes (traps 11 and 14). The
 replica cannot detect this alone. The leader knows what was acknowledged and notifies the replica, which checks the claim
@@ -21,7 +20,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from cluster.errors import StorageDamaged
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, Term
+from cluster.ids import LogIndex, NodeId, ReplicaId, Term
 from cluster.raft.configuration import highest_of
 from cluster.raft.core import Raft
 from cluster.raft.messages import AppendEntriesReply
@@ -41,16 +40,6 @@ def removal_of(teller: ShardReplica, replica: ReplicaId, node: NodeId) -> Remove
         return None
     leader = None if teller.leads else teller.leader_node  # a quiescent leader may not know that its quorum is lost
     return RemovedItem(teller.id, replica, raft.committed_configured_index, raft.term, leader or NodeId(""))
-
-
-def is_vouched_for(replica: ShardReplica, sender: NodeId, item: RemovedItem) -> bool:
-    """Whether a notice is from the leader that has just committed the removal, and the replica's log leads up to it.
-
-    A replica that is further behind may have missed a split, and the leader knows nothing of the child's copies.
-    """
-    raft = replica.raft
-    is_current = raft.last_index + 1 >= item.index and _term_at(raft, raft.last_index) == item.term
-    return sender == item.leader and (is_current or replica.id == SYSTEM_SHARD)
 
 
 def tell_removed(teller: ShardReplica, removed: dict[ReplicaId, NodeId], turn: ReadyBuilder) -> None:
@@ -80,13 +69,13 @@ def short_log_of(leader: ShardReplica, follower: ReplicaId, reply: AppendEntries
     acknowledged = raft.progress.get(follower, LogIndex(0))
     if reply.hint_index > acknowledged:
         return None
-    entry_term = _term_at(raft, acknowledged)
+    entry_term = term_at(raft, acknowledged)
     if reply.hint_index == acknowledged and entry_term in (0, reply.hint_term):
         return None
     return LogShortItem(leader.id, leader.replica, follower, reply.term, acknowledged, entry_term)
 
 
-def _term_at(raft: Raft, index: LogIndex) -> Term:
+def term_at(raft: Raft, index: LogIndex) -> Term:
     """Return the term of an entry, or 0 if the log cannot provide it."""
     try:
         return raft.term_of(index)
@@ -100,7 +89,7 @@ def why_log_is_lost(raft: Raft, item: LogShortItem) -> str:
         return ""
     if raft.last_index < item.acknowledged:
         found = f"its log ends at {raft.last_index}"
-    elif 0 < _term_at(raft, item.acknowledged) < item.entry_term:
+    elif 0 < term_at(raft, item.acknowledged) < item.entry_term:
         found = "its log has an entry from an earlier term at that index"
     else:
         return ""

@@ -28,6 +28,7 @@ from cluster.shard.model.entries import SPLIT_MARK, SplitEntry, decode_entry, de
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence.cache import read_purged
 from cluster.shard.persistence.snapshot import Lacking, ShardMetadata
+from cluster.shard.persistence.split_data import SplitChild
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Engine
 from cluster.storage.history import HistoryStore
@@ -135,6 +136,14 @@ class Salvage:
             lacking = msgspec.msgpack.decode(body, type=Lacking)
             return lacking.first, lacking.last
         return LogIndex(0), self.saved
+
+    @property
+    def leaving(self) -> SplitChild | None:
+        """The child whose history the replica had yet to hand over, or None if there is none or the note is unreadable."""
+        with suppress(StorageDamaged, msgspec.DecodeError):
+            body = self.records.transfer_note(keys.SHARD_LEAVING)
+            return None if body is None else msgspec.msgpack.decode(body, type=SplitChild)
+        return None
 
     @property
     def archived(self) -> Archived | None:

@@ -9,10 +9,10 @@ change. The leader proposes no commands while the split entry is in flight, so n
 moved.
 
 Invariant: the child exists on this node if and only if the parent has been split on this node, because one batch stores both.
-Only a recovery can load the child earlier (`SplitStaging.superseded`).
+Only a recovery can load the child earlier.
 
-A replica that was no voter at the split creates no child. It may have the last copy of the child's documents by the time it
-applies the entry, so it waits until the node core sets `superseded` too (`cluster.core.replicas.narrowing`).
+A replica that was no voter at the split, or whose recovery cedes the range, creates no child. It may have the last copy of the
+child's documents, so it waits until the node core sets `superseded` (`cluster.core.replicas.narrowing`).
 """
 
 from __future__ import annotations
@@ -107,8 +107,7 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
         replica.request_tracker.split_applied(index, turn, moved=False)
         return True  # this replica's state is already from after the split
     heir = _id_in_new_shard(replica, entry.configuration, index)
-    # A split without voters is part of a recovery, which has already kept a reserve.
-    if not entry.configuration.voters or prepare(replica, split).superseded:
+    if prepare(replica, split).superseded:
         heir = None
     else:
         staging = prepare(replica, split)

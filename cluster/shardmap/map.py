@@ -144,6 +144,10 @@ class ShardMap:
         first = 1 + bisect_left(self._starts, start)  # the system shard is at 0
         return self.state.shards[first : 1 + bisect_left(self._starts, end)]
 
+    def overlapping(self, start: int, end: int) -> tuple[Shard, ...]:
+        """Return the shards that own any hash in [start, end)."""
+        return self.state.shards[bisect_right(self._starts, start) : 1 + bisect_left(self._starts, end)] if start < end else ()
+
     def encode(self) -> bytes:
         return msgspec.msgpack.encode(self.state)
 

@@ -44,6 +44,8 @@ does for entries.
 from __future__ import annotations
 
 import struct
+from collections.abc import Container
+from itertools import chain
 from zlib import crc32
 
 from cluster.errors import InvalidName, StorageDamaged
@@ -136,9 +138,15 @@ def shard_prefixes(shard: ShardId) -> list[tuple[Family, bytes]]:
 
 
 def aside(shard: ShardId) -> ShardId:
-    """Return the ID under which a reserve is stored alongside a new replica of its shard (`cluster.core.replicas.aside`)."""
+    """Return the first ID under which a retired copy is stored beside its shard (`cluster.core.replicas.aside`)."""
     assert shard < _ASIDE - 1, "the shard ID is out of range"
     return ShardId(_ASIDE + shard)
+
+
+def free_aside(shard: ShardId, used: Container[ShardId]) -> ShardId:
+    """Return an unused storage ID for a retired copy. It is `aside(shard)` if possible, the only one that release 0.4 reads."""
+    further = map(ShardId, range(SHARD_MAX - 1, _ASIDE, -1))
+    return next(place for place in chain([aside(shard)], further) if place not in used)
 
 
 def shard_meta(shard: ShardId, kind: int) -> bytes:

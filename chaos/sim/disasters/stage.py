@@ -217,8 +217,8 @@ class Stage:
         delattr(self.world.nodes[name].core._transfers._receiving, "look_after")
 
     def postpone_release(self, name: NodeId) -> None:
-        """Make a node keep the reserves that it no longer needs until it restarts."""
-        setattr(self.world.nodes[name].core.recovery._reserves, "release", lambda: None)  # noqa: B010
+        """Make a node keep its retired copies until it restarts."""
+        setattr(self.world.nodes[name].core.custody, "_collect", lambda *_, **__: False)  # noqa: B010
 
     def remove_cause(self, number: int) -> None:
         """Stop the command with this number from halting replicas."""

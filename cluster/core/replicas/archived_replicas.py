@@ -95,6 +95,11 @@ class ArchivedReplicas:
         """The index up to which each replica's log is known to match the archive."""
         self._staged: dict[ShardId, _Staged] = {}
 
+    def make_way(self, order: ShardRecovery) -> None:
+        """Start to set aside a stopped copy that cannot be revived, so that `begin` can create a replica."""
+        if self._context.barred:
+            self._lifecycle.make_way(order.shard, order.term)
+
     def begin(self, order: ShardRecovery, continuation: Continuation, now_ms: float) -> None:
         """Prepare to receive the checkpoints of a base, creating a replica if there is none.
 

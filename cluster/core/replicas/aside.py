@@ -1,30 +1,34 @@
-"""Sets a reserve aside to make way for a new replica of its shard, and moves it back if a second recovery needs it.
+"""Stores the retired copies of a node: in place under their shard's keys, or aside under storage IDs of their own.
 
-A node stores one log per shard id. Before it accepts an invitation, it therefore copies the reserve to a separate key space
-(`keys.aside`), one slice per turn. A single batch then erases the original and records that the copy is the reserve. Moving it
-back works the same way. If the node restarts during a copy, the copy starts again.
+A node stores one log per shard ID. Before a new replica can take the keys of a retired copy, the copy is therefore moved to a
+free storage ID, one slice per turn. A single batch then erases the original and records the new place. Moving it back, for a
+recovery, works the same way. If the node restarts during a move, the move starts again.
 
-A running replica can be copied aside too. It is suspended during the copy, and keeps its data.
+A replica can also be duplicated, and keeps its data then. A running one is suspended meanwhile.
 
-Invariant: the records on disk always refer to one complete copy of the reserve.
+Invariant: the records on disk always refer to one complete instance of each retired copy.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from cluster.core import node_metadata
 from cluster.core.context import CoreContext
 from cluster.core.node_metadata import Aside, Held, Phase
-from cluster.core.replicas.held import HeldReplicas
+from cluster.core.replicas.held import HeldReplicas, retired_record
+from cluster.core.replicas.labels import within
 from cluster.errors import StorageDamaged
-from cluster.ids import ShardId, Term
+from cluster.ids import ShardId
 from cluster.raft.events import Committed
+from cluster.shard.messages.copies import Label
 from cluster.shard.model.files import Files
 from cluster.shard.persistence.snapshot import erase_stored
+from cluster.shard.purging import Scrub
+from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import ReadSalvage, Salvage, Unsalvageable
 from cluster.storage import keys
 from cluster.storage.engine import Batch
@@ -33,185 +37,220 @@ from cluster.storage.shard_copy import mark_damaged
 CopyShard = Callable[[ShardId, ShardId], Iterator[Batch]]
 
 
-class ReservesAside:
-    """A background task that moves the data of a node's reserve replicas to separate storage keys and back.
+@dataclass(slots=True)
+class _Move:
+    """A copy in progress between a shard's own keys and the storage ID `place`.
+
+    keeps_original: whether the data is duplicated instead of moved.
+    fault: why no recovery may continue from the duplicate of a running replica, or an empty string.
+    slices: the remaining slices; None before the first.
+    """
+
+    place: ShardId
+    keeps_original: bool = False
+    fault: str = ""
+    slices: Iterator[Batch] | None = None
+
+
+class CopiesAside:
+    """A background task that moves the data of a node's retired copies to separate storage keys and back.
 
     It must run first in each turn, because its reads would miss any writes that other components had already added to the
     turn's batch.
+
+    scrub: set by a node whose storage engine needs compaction to remove deleted data from the disk.
     """
 
     def __init__(
         self, context: CoreContext, files: Files, held: HeldReplicas, copy: CopyShard, read_salvage: ReadSalvage
     ) -> None:
-        self._replicas = context.replicas
         self._files = files
-        self._liveness = context.liveness
         self._schedule = context.schedule
         self._turn = context.turn
         self._held = held
         self._copy = copy
         self._read_salvage = read_salvage
-        self._moving: dict[ShardId, Iterator[Batch] | None] = {
-            shard: None for shard, each in held.aside.items() if each.phase is not Phase.ASIDE
-        }
-        """The remaining slices of each copy; None before the first slice."""
+        self._moving = {each.shard: _Move(place) for place, each in held.aside.items() if each.phase is not Phase.ASIDE}
         self._salvages: dict[ShardId, Salvage | Unsalvageable] = {}
-        self._faults: dict[ShardId, str] = {}
-        """For each suspended replica, why no recovery may continue from its copy, or an empty string."""
+        self.scrub: Scrub = lambda family, start, end: None
         self.busy = bool(self._moving)
         self.deadline_ms = math.inf
 
-    def set_aside(self, shard: ShardId, lost: Held | None = None) -> None:
-        """Start to set a reserve aside, replacing any earlier one. It stays usable in place until the copy is complete.
+    # -- the inventory -----------------------------------------------------------------------------------------------
 
-        lost: the record under which a lost replica is set aside instead.
-        """
-        if shard not in self._moving:
-            self._salvages.pop(shard, None)
-            self._begin(Aside(lost or self._held.reserves[shard], Phase.LEAVING))
+    def retired(self) -> list[tuple[ShardId, Held]]:
+        """Return the storage ID and the record of each retired copy, except those that a recovery is moving back."""
+        found = dict(self._held.reserves)
+        found |= {place: each.reserve for place, each in self._held.aside.items() if each.phase is Phase.ASIDE}
+        for shard, move in self._moving.items():  # a lost replica is retired by being moved
+            if shard in self._held.lost and not (move.keeps_original or self.is_returning(shard) or self._is_outdated(shard)):
+                found[shard] = self._held.aside[move.place].reserve
+        return sorted(found.items())
 
-    def copy_aside(self, reserve: Held) -> None:
-        """Suspend a running replica, and start copying it aside as this reserve, in place of any earlier one.
+    def places_of(self, shard: ShardId) -> list[ShardId]:
+        """Return the storage IDs of the complete copies of a shard that are aside."""
+        return [place for place in self._held.places.get(shard, ()) if self._held.aside[place].phase is not Phase.LEAVING]
+
+    def place_with(self, label: Label) -> ShardId | None:
+        """Return the storage ID of a retired copy that has this label, or a wider one."""
+        for place, record in self.retired():
+            if label in (*(record.labels or ()), *within(record.labels or (), label.start, label.end)):
+                return place
+        return None
+
+    def has_copy(self, replica: ShardReplica, labels: Sequence[Label]) -> bool:
+        """Whether a duplicate of a running replica has the entries of these labels."""
+        records = [self._held.aside[place].reserve for place in self.places_of(replica.id)]
+        own = [label for each in records if each.lost == replica.replica for label in each.labels or ()]
+        return all(any(_includes(each, label) for each in own) for label in labels)
+
+    def salvage(self, place: ShardId) -> Salvage | Unsalvageable:
+        """Return the recoverable state of a copy that is aside. Move it back before writing that state."""
+        if place not in self._salvages:
+            self._salvages[place] = self._read_salvage(place, self._held.aside[place].reserve.first)
+        return self._salvages[place]
+
+    def found_unreadable(self, place: ShardId, why: str) -> None:
+        """Mark a copy that is aside as corrupt, so that no recovery continues from it."""
+        if isinstance(known := self.salvage(place), Salvage):
+            self._salvages[place] = known.as_corrupt(why)
+
+    def update(self, place: ShardId, record: Held) -> None:
+        """Replace the record of a copy in `retired`."""
+        move = self._moving.get(place)
+        if place in self._held.reserves:
+            self._held.save(record)
+        if (aside := self._held.aside.get(place if move is None else move.place)) is not None:
+            self._held.save_aside(replace(aside, reserve=record))
+
+    def destroy(self, place: ShardId) -> None:
+        """Erase a copy in `retired`, and remove its bytes from the disk. Only `Custody._collect` may call this."""
+        if place in self._held.aside:
+            self._erase(place)
+        else:
+            self.cancel(place)
+            self._erase_original(place)
+        for family, prefix in keys.shard_prefixes(place):  # it may have documents that were erased since
+            self.scrub(family, prefix, keys.after_prefix(prefix))
+
+    # -- moves -------------------------------------------------------------------------------------------------------
+
+    def set_aside(self, record: Held, *, keeps_original: bool = False) -> None:
+        """Start to move or duplicate a stopped replica, as this retired copy. It stays usable in place meanwhile."""
+        if record.shard.shard not in self._moving:
+            self._begin(record, keeps_original=keeps_original)
+
+    def copy_aside(self, replica: ShardReplica, labels: tuple[Label, ...], why: str) -> None:
+        """Suspend a running replica, and start to duplicate it as a retired copy with these labels.
 
         The replica's own record and data do not change, so a restart discards the partial copy and opens the replica.
         """
-        shard = reserve.shard.shard
-        replica = self._replicas[shard]
-        self._faults[shard] = replica.health.damaged or replica.health.diverged
-        committed = Committed(replica.raft.commit_index, replica.raft.term_of(replica.raft.commit_index))
+        shard, raft = replica.id, replica.raft
+        record = replace(retired_record(self._held.records[shard], replica, raft.term, why), labels=labels)
+        self.cancel(shard)
         replica.checkpoint(self._turn)
         self._held.stop(shard)
         self._held.open_again(shard)
         self._held.suspended.add(shard)
-        self._held.committed[shard] = committed
-        self._salvages.pop(shard, None)
-        self._begin(Aside(reserve, Phase.LEAVING))
+        self._held.committed[shard] = Committed(raft.commit_index, raft.term_of(raft.commit_index))
+        self._begin(record, keeps_original=True, fault=replica.health.damaged or replica.health.diverged)
 
-    def put_back(self, shard: ShardId) -> None:
-        """Erase the replica that took a reserve's place, and start to move the reserve back."""
-        if shard in self._moving:
-            return
-        if shard in self._replicas:
-            self._held.remove(shard, Term(0))
-        self._held.erase_reserve(shard)
-        self._liveness.accept(shard)
-        self._begin(replace(self._held.aside[shard], phase=Phase.RETURNING))
+    def put_back(self, place: ShardId) -> None:
+        """Start to move a copy back to the keys of its shard, which must hold no data."""
+        aside = self._held.aside[place]
+        self._held.save_aside(replace(aside, phase=Phase.RETURNING))
+        self._moving[aside.shard] = _Move(place)
+        self._schedule.parts_called = self.busy = True
+
+    def cancel(self, shard: ShardId) -> None:
+        """Abandon the unfinished copy of a shard's data, if there is one. The original is untouched."""
+        if shard in self._moving and not self.is_returning(shard):
+            self._erase(self._moving.pop(shard).place)
+            self._held.suspended.discard(shard)
 
     def is_moving(self, shard: ShardId) -> bool:
         """Whether a copy in either direction is in progress."""
         return shard in self._moving
+
+    def is_returning(self, shard: ShardId) -> bool:
+        """Whether a copy is being moved back to the shard's keys, in which case no replica may be created."""
+        return shard in self._moving and self._held.aside[self._moving[shard].place].phase is Phase.RETURNING
 
     @property
     def lacks_room(self) -> bool:
         """Whether the disk is full, which pauses all copies."""
         return bool(self._files.no_room)
 
-    def is_stalled(self, shard: ShardId) -> bool:
-        """Whether a replica is suspended for a copy that a full disk has paused."""
-        return shard in self._held.suspended and self.lacks_room
-
-    def is_returning(self, shard: ShardId) -> bool:
-        """Whether a reserve is being copied back to the shard's keys, in which case no replica may be created."""
-        return shard in self._moving and self._held.aside[shard].phase is Phase.RETURNING
-
-    def salvage(self, shard: ShardId) -> Salvage | Unsalvageable | None:
-        """Return the recoverable state of a reserve that is set aside, or None. Move it back before writing that state."""
-        aside = self._held.aside.get(shard)
-        if aside is None or aside.phase is Phase.LEAVING:
-            return None
-        if shard not in self._salvages:
-            self._salvages[shard] = self._read_salvage(keys.aside(shard), aside.reserve.first)
-        return self._salvages[shard]
-
-    def is_corrupt(self, shard: ShardId) -> bool:
-        """Whether a reserve is set aside from which no recovery can continue."""
-        return isinstance(self.salvage(shard), Unsalvageable)
-
-    def found_unreadable(self, shard: ShardId, why: str) -> None:
-        """Mark a reserve as corrupt, so that no recovery continues from it."""
-        known = self.salvage(shard)
-        if isinstance(known, Salvage):
-            self._salvages[shard] = known.as_corrupt(why)
-
-    def erase(self, shard: ShardId) -> None:
-        """Erase the copy of a shard that is set aside."""
-        erase_stored(keys.aside(shard), self._turn.batch)
-        node_metadata.forget_aside(self._turn.batch, shard)
-        del self._held.aside[shard]
-        self._held.suspended.discard(shard)
-        self._moving.pop(shard, None)
-        self._faults.pop(shard, None)
-        self._salvages.pop(shard, None)
-
     def tick(self, now_ms: float) -> None:
         """Copy one slice, unless the disk is full."""
         for shard in [shard for shard in self._moving if self._is_outdated(shard)]:
-            self.erase(shard)
+            self.cancel(shard)
         self.busy = bool(self._moving) and not self._files.no_room
         if self.busy:
             shard = next(filter(self.is_returning, self._moving), next(iter(self._moving)))  # an operator is waiting for these
             try:
                 self._step(shard)
-            except StorageDamaged as error:
-                self._give_up(shard, error.message)
+            except StorageDamaged as error:  # what is readable stays aside, and no recovery continues from it
+                place, returns = self._moving[shard].place, self.is_returning(shard)
+                self._rest(shard)
+                if returns:  # otherwise the copy has been marked as damaged
+                    self.found_unreadable(place, error.message)
 
     def _is_outdated(self, shard: ShardId) -> bool:
-        """Whether the original was released or revived during the copy."""
-        aside, record = self._held.aside[shard], self._held.records[shard]
+        """Whether the original was revived, or has restarted with its node, during the copy."""
+        aside, record = self._held.aside[self._moving[shard].place], self._held.records[shard]
         is_stopped = shard in self._held.suspended or (not record.replica and record.lost == aside.reserve.lost)
         return aside.phase is Phase.LEAVING and not is_stopped
 
+    def _begin(self, record: Held, *, keeps_original: bool, fault: str = "") -> None:
+        shard = record.shard.shard
+        place = keys.free_aside(shard, self._held.aside)
+        self._held.save_aside(Aside(record, Phase.LEAVING, place))
+        self._moving[shard] = _Move(place, keeps_original, fault)
+        self._schedule.parts_called = self.busy = True
+
     def _step(self, shard: ShardId) -> None:
-        if shard in self._held.suspended and not self._held.is_written(shard):
+        if not self._held.is_written(shard):
             return
-        returns = self.is_returning(shard)
-        source, target = (keys.aside(shard), shard) if returns else (shard, keys.aside(shard))
-        slices = self._moving[shard]
-        if slices is None:
-            erase_stored(target, self._turn.batch)
-            slices = self._moving[shard] = self._copy(source, target)
-        if (batch := next(slices, None)) is not None:
+        move, returns = self._moving[shard], self.is_returning(shard)
+        source, target = (move.place, shard) if returns else (shard, move.place)
+        if move.slices is None:
+            erase_stored(target, self._turn.batch)  # the remains of an interrupted attempt
+            move.slices = self._copy(source, target)
+        if (batch := next(move.slices, None)) is not None:
             self._turn.batch.extend(batch)
         elif returns:
-            reserve, now = self._held.aside[shard].reserve, self._held.records[shard]
-            self._held.save(replace(reserve, highest=now.highest, term=now.term))
+            now = self._held.records[shard]
+            self._held.save(replace(self._held.aside[move.place].reserve, highest=now.highest, term=now.term))
             self._held.erased_at.pop(shard, None)
-            self.erase(shard)
+            self._erase(self._moving.pop(shard).place)
         else:
             self._rest(shard)
 
-    def _give_up(self, shard: ShardId, why: str) -> None:
-        """End the move of a reserve that is partly unreadable. It stays aside, and no recovery continues from it.
-
-        Of a reserve that was leaving, only the readable data is kept, so that the shard can get a second copy on this node.
-        """
-        returns = self.is_returning(shard)
-        self._rest(shard)
-        if returns:
-            self.found_unreadable(shard, why)
-
     def _rest(self, shard: ShardId) -> None:
-        """End a copy, so that the reserve is the data that is set aside."""
-        del self._moving[shard]
-        self._erase_original(shard)
-        self._save(replace(self._held.aside[shard], phase=Phase.ASIDE))
+        """End a move, so that the retired copy is the data that is aside."""
+        move = self._moving.pop(shard)
+        self._held.suspended.discard(shard)
+        if not move.keeps_original:
+            self._erase_original(shard)
+        if move.fault:
+            self._turn.batch.extend(mark_damaged(move.place, move.fault))
+        self._held.save_aside(replace(self._held.aside[move.place], phase=Phase.ASIDE))
 
     def _erase_original(self, shard: ShardId) -> None:
-        """Erase the data under the shard's own keys. A suspended replica resumes instead, and passes any fault to its copy."""
-        if shard in self._held.suspended:
-            self._held.suspended.remove(shard)
-            if fault := self._faults.pop(shard):
-                self._turn.batch.extend(mark_damaged(keys.aside(shard), fault))
-        elif shard in self._held.lost:
-            self._held.erase(shard)
-        else:
-            self._held.erase_reserve(shard)
+        """Erase the data under a shard's own keys. The loss of a log stays recorded, so that its replacement goes on."""
+        self._held.erase(shard)
+        if shard not in self._held.lost:
+            self._held.forget_replica(shard)
 
-    def _begin(self, aside: Aside) -> None:
-        self._save(aside)
-        self._moving[aside.reserve.shard.shard] = None
-        self._schedule.parts_called = self.busy = True
+    def _erase(self, place: ShardId) -> None:
+        erase_stored(place, self._turn.batch)
+        self._held.drop_aside(place)
+        self._salvages.pop(place, None)
 
-    def _save(self, aside: Aside) -> None:
-        self._held.aside[aside.reserve.shard.shard] = aside
-        node_metadata.remember_aside(self._turn.batch, aside)
+
+def _includes(own: Label, other: Label) -> bool:
+    """Whether one label of a replica has all hashes and entries of another label of the same replica."""
+    has_range = own.start <= other.start and other.end <= own.end
+    is_current = (own.line, own.index) >= (other.line, other.index) and other.term in (0, own.term)
+    return has_range and is_current

@@ -1,6 +1,6 @@
 """The registry of this node's replicas: the running replica, its data on disk, and the durable record of its identity.
 
-`ReplicaLifecycle`, `LostLogs`, `Reserves` and `QuorumRecovery` change all three through `HeldReplicas`.
+`ReplicaLifecycle`, `LostLogs`, `Custody` and `QuorumRecovery` change all three through `HeldReplicas`.
 """
 
 from __future__ import annotations
@@ -26,12 +26,14 @@ from cluster.shard.split import Child
 from cluster.shardmap.hashing import Interval
 from cluster.shardmap.map import Shard
 
+NO_REPLICA = ReplicaId(0)
+
 
 class HeldReplicas:
     """The registry that records, stops and erases one node's replicas.
 
     records: the durable record of each shard of which this node has, or once had, a replica.
-    aside: the reserves whose data was moved aside to make room for a new replica of the same shard (see `ReservesAside`).
+    aside: the retired copies that are not under their shard's keys, by storage ID (see `CopiesAside`).
     open: opens a replica from disk, given its record.
     """
 
@@ -60,7 +62,11 @@ class HeldReplicas:
         self.lost: dict[ShardId, Held] = {}
         """The records of replicas that lost their logs, until a replacement becomes a voter."""
         self.reserves: dict[ShardId, Held] = {}
-        """The records of replicas that were removed and whose data is kept."""
+        """The records of the retired copies that are under their shard's keys."""
+        self.places: dict[ShardId, list[ShardId]] = {}
+        """The keys of `aside`, by shard."""
+        self.narrowing: dict[ShardId, int] = {}
+        """For each replica that is about to drop a range, the end of the range that it keeps."""
         self.unnamed: dict[ShardId, None] = {}
         """The running replicas that the shard map does not list. They may have been removed."""
         self.erased_at: dict[ShardId, int] = {}
@@ -77,10 +83,14 @@ class HeldReplicas:
         """The last committed entry of each replica that was suspended, until it is reopened."""
         self._parents: dict[ShardId, set[ShardId]] = {}
         """For each child, the shards that have begun to hand over its history. They may have finished or stopped since."""
+        self._stopped_at: dict[ShardId, int] = {}
+        """For each replica that was stopped, the last batch emitted before that."""
         self._closed: set[ShardId] = set()
         """A superset of the shards whose recorded replica is not running. `has_unsettled` prunes it."""
         for replica in self._replicas.values():
             self.note_handover(replica)
+        for place, each in aside.items():
+            self.places.setdefault(each.shard, []).append(place)
         for shard, record in records.items():
             self._liveness.floor_term(shard, record.term)
             self._index(record)
@@ -90,6 +100,21 @@ class HeldReplicas:
         self.records[record.shard.shard] = record
         self._index(record)
         node_metadata.remember_held(self._turn.batch, record)
+
+    def save_aside(self, one: Aside) -> None:
+        """Add or replace the record of a copy that is aside."""
+        if one.place not in self.aside:
+            self.places.setdefault(one.shard, []).append(one.place)
+        self.aside[one.place] = one
+        node_metadata.remember_aside(self._turn.batch, one)
+
+    def drop_aside(self, place: ShardId) -> None:
+        """Delete the record of a copy that was aside."""
+        one = self.aside.pop(place)
+        self.places[one.shard].remove(place)
+        if not self.places[one.shard]:
+            del self.places[one.shard]
+        node_metadata.forget_aside(self._turn.batch, one)
 
     def _index(self, record: Held) -> None:
         shard = record.shard.shard
@@ -103,7 +128,7 @@ class HeldReplicas:
 
     @property
     def reserved(self) -> list[Shard]:
-        """The shards of which this node has a reserve, in place or set aside, with the reserves' hash ranges."""
+        """The shards of which this node has a retired copy, in place or aside, with the copies' hash ranges."""
         return [each.shard for each in (*[each.reserve for each in self.aside.values()], *self.reserves.values())]
 
     def note_handover(self, parent: ShardReplica) -> None:
@@ -115,6 +140,15 @@ class HeldReplicas:
         """Return the running replicas that have history to hand over to a shard."""
         parents = map(self._replicas.get, sorted(self._parents.get(child, ())))
         return [each for each in parents if each is not None and heir_of(each) == child]
+
+    def is_in_handover(self, shard: ShardId) -> bool:
+        """Whether a local replica is handing history over to its child, or is that child. Stopping either would waste that."""
+        return any(
+            self.records[child].replica != NO_REPLICA
+            for parent in (self._replicas[shard], *self.parents_of(shard))
+            if (leaving := parent.stored.leaving) is not None and (child := leaving.heir.shard) != NO_HEIR
+            if child in self.records and not (leaving.waits or parent.health.damaged or parent.health.failed)
+        )
 
     def has_unsettled(self) -> bool:
         """Whether this disk may hold documents or entries that the checkpoints of the running replicas do not reflect."""
@@ -133,7 +167,7 @@ class HeldReplicas:
 
         A replica that starts with this range treats those splits as done, and does not create the children again.
 
-        term: the peer's term. A reserve does not count if the shard has been recovered since, which may have undone the split.
+        term: the peer's term. A retired copy is ignored if the shard has been recovered since, which may have undone the split.
         """
         starts = [start for start, _ in self._intervals_beside(shard.shard)]
         starts += [each.start for each in self.reserved if not skips_terms(self.records[each.shard].term, term)]
@@ -151,6 +185,7 @@ class HeldReplicas:
         """Stop a replica. Its data stays on disk."""
         replica = self._replicas.pop(shard)
         self._closed.add(shard)
+        self._stopped_at[shard] = self._outbox.written
         replica.members.release()
         replica.stop(self._turn)
         self.unnamed.pop(shard, None)
@@ -158,28 +193,28 @@ class HeldReplicas:
         self._schedule.forget(shard)
         self.disconnect(shard)
 
-    def remove(self, shard: ShardId, term: Term) -> None:
-        """Stop a replica and erase its data. Only its id and a term of at least `term` are kept."""
-        record = self.records[shard]
-        floor = max(record.term, term, self._replicas[shard].raft.term)
+    def remove_empty(self, shard: ShardId, term: Term) -> None:
+        """Stop and erase a replica that has no entries. Only its id and a term of at least `term` are kept."""
+        record, replica = self.records[shard], self._replicas[shard]
+        assert is_empty(replica), "a replica with data is retired instead"
+        floor = max(record.term, term, replica.raft.term)
         self.stop(shard)
         self.erase(shard)
-        self.save(replace(record, replica=ReplicaId(0), first=Configuration(()), term=floor))
+        self.save(replace(record, replica=NO_REPLICA, first=Configuration(()), term=floor))
         self._liveness.floor_term(shard, floor)
 
-    def erase_reserve(self, shard: ShardId) -> None:
-        """Erase a reserve. Its id and term are kept."""
-        self.erase(shard)
+    def forget_replica(self, shard: ShardId) -> None:
+        """Record that a shard's keys hold no replica. Its highest id and its term are kept."""
         record = self.records[shard]
-        self.save(Held(record.shard, ReplicaId(0), record.highest, Configuration(()), record.term))
+        self.save(Held(record.shard, NO_REPLICA, record.highest, Configuration(()), record.term))
 
     def open_again(self, shard: ShardId) -> None:
         """Schedule a stopped replica to be reopened from disk once this turn's changes are written."""
         self.reopening[shard] = self._outbox.written
 
     def is_written(self, shard: ShardId) -> bool:
-        """Return whether the storage engine has the last changes of a replica in `reopening`."""
-        return self._outbox.written > self.reopening[shard]
+        """Return whether the storage engine has the last changes of a stopped replica."""
+        return self._outbox.written > max(self._stopped_at.get(shard, -1), self.reopening.get(shard, -1))
 
     def is_erased(self, shard: ShardId) -> bool:
         """Return whether the storage engine has the erasure of a replica in `erased_at`."""
@@ -227,6 +262,23 @@ def heir_of(parent: ShardReplica) -> ShardId | None:
     """Return the child to which a replica has yet to hand over history, if any."""
     leaving = parent.stored.leaving
     return None if leaving is None or leaving.heir.shard == NO_HEIR else leaving.heir.shard
+
+
+def retired_record(record: Held, replica: ShardReplica | None, term: Term, why: str) -> Held:
+    """Return the record of a running or lost replica as a retired copy without labels."""
+    term = max(record.term, term, Term(0) if replica is None else replica.raft.term)
+    halted = LogIndex(0) if replica is None else halted_at(replica)
+    return Held(record.shard, NO_REPLICA, record.highest, record.first, term, record.replica or record.lost, why, True, halted)
+
+
+def is_empty(replica: ShardReplica) -> bool:
+    """Whether a replica has received nothing. A learner can have entries before its first configuration."""
+    return not (replica.raft.configuration.voters or replica.stored.newest_entry)
+
+
+def is_faulty(replica: ShardReplica) -> bool:
+    """Whether a replica has a corrupt or diverged document."""
+    return bool(replica.health.damaged or replica.health.diverged)
 
 
 def halted_at(replica: ShardReplica) -> LogIndex:

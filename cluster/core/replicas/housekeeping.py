@@ -11,13 +11,14 @@ from collections.abc import Callable
 from cluster.core.context import CoreContext
 from cluster.core.divergence.detector import DivergenceDetector
 from cluster.core.placement.agent import PlacementAgent
+from cluster.core.replicas.custody import Custody
 from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.lagging import LaggingReplicas
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
 from cluster.core.replicas.log_retention import LogRetention
 from cluster.core.replicas.narrowing import Narrowing
 from cluster.core.replicas.purger import Purger
-from cluster.core.replicas.reserves import Reserves
+from cluster.core.snapshot.retired_history import RetiredHistory
 from cluster.core.snapshot.transfers import Transfers
 from cluster.raft.events import LivenessChanged
 from cluster.shard.replica import ShardReplica
@@ -37,7 +38,8 @@ class Housekeeping:
         transfers: Transfers,
         divergences: DivergenceDetector,
         lifecycle: ReplicaLifecycle,
-        reserves: Reserves,
+        custody: Custody,
+        retired_history: RetiredHistory,
         narrowing: Narrowing,
         halts: Halts,
         lagging: LaggingReplicas,
@@ -50,7 +52,8 @@ class Housekeeping:
         self._transfers = transfers
         self._divergences = divergences
         self._lifecycle = lifecycle
-        self._reserves = reserves
+        self._custody = custody
+        self._retired_history = retired_history
         self._narrowing = narrowing
         self._halts = halts
         self._lagging = lagging
@@ -68,7 +71,8 @@ class Housekeeping:
     @property
     def deadline_ms(self) -> float:
         """When a transfer or a divergence check next has work to do."""
-        return min(self._transfers.deadline_ms(self._now_ms), self._divergences.deadline_ms)
+        transfers_ms = min(self._transfers.deadline_ms(self._now_ms), self._retired_history.deadline_ms(self._now_ms))
+        return min(transfers_ms, self._divergences.deadline_ms)
 
     def tick(self, now_ms: float) -> None:
         """Advance transfers and divergence checks, and start or continue a round."""
@@ -77,12 +81,14 @@ class Housekeeping:
         moved = self._transfers.tick(now_ms, context.turn, context.work_for)
         for replica in moved + self._divergences.tick(now_ms, context.turn, context.work_for):
             context.replica_changed(replica, now_ms)
+        self._retired_history.tick(now_ms)
         if now_ms >= self.due_ms:
             self.due_ms = now_ms + EVERY_MS
             self._lifecycle.inquire(context.connected)
-            self._narrowing.make_reserves()
-            self._reserves.release()
-            self._narrowing.ask()
+            self._narrowing.end_round()
+            self._custody.begin_round(now_ms)
+            self._narrowing.begin_round()
+            self._retired_history.forget_complete()
             self._lagging.look(now_ms)
             self._log_retention.look(now_ms)
             context.schedule.begin_housekeeping()

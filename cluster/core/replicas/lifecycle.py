@@ -9,8 +9,7 @@ parent, and is opened in the next turn, after that batch is written.
 
 Removal. Any node that knows a committed configuration without a replica notifies that replica, either immediately or on its
 next message. The replica stops, its id is remembered, and clients are redirected. A replica that misses the notification
-inquires once a later shard map omits it. Its data is erased at once only if a leader with a quorum vouches for its whole range.
-Otherwise it is kept until the voters confirm their copies (`cluster.core.replicas.reserves`).
+inquires once a later shard map omits it. Its data becomes a retired copy (`cluster.core.replicas.custody`).
 
 Invariant: a replica id is never reused (trap 12). The highest id that this node ever held of each shard is durable, and an
 invitation at or below it is rejected. A node has one replica per shard, so an invitation with a higher id proves that the
@@ -28,13 +27,11 @@ import msgspec
 from cluster.core.context import CoreContext
 from cluster.core.node_metadata import Held
 from cluster.core.outbox import Outbox
-from cluster.core.replicas.aside import ReservesAside
-from cluster.core.replicas.held import HeldReplicas
+from cluster.core.replicas.aside import CopiesAside
+from cluster.core.replicas.custody import RECOVERED, REMOVED, Custody
+from cluster.core.replicas.held import HeldReplicas, is_empty, retired_record
 from cluster.core.replicas.lost_logs import WHOLE_STORE, LostLogs
 from cluster.core.replicas.quorum_recovery import QuorumRecovery
-from cluster.core.replicas.reserves import Reserves
-from cluster.core.replicas.survivors import Survivors
-from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.core.replicas.unsurveyed import follows_unknown_recovery
 from cluster.errors import InvalidRequest
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
@@ -44,7 +41,7 @@ from cluster.raft.events import Campaign
 from cluster.raft.messages import AppendEntries, Configuration, RequestVote, SnapshotOffer
 from cluster.shard.messages.ready import AbsentItem, InquiryItem, InviteItem, RaftItem, RemovedItem
 from cluster.shard.persistence.split_data import forget_staged
-from cluster.shard.removal import is_vouched_for, removal_of
+from cluster.shard.removal import removal_of
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import Salvage
 from cluster.shard.split import Child
@@ -67,7 +64,7 @@ class Vacancy(Enum):
     PENDING = auto()
     """A stopped copy of the child has to be moved first."""
     TAKEN = auto()
-    """A stopped copy of the child stays in place, because a recovery can continue from it, or a reserve is aside already."""
+    """A stopped copy of the child stays in place, because the shard still counts on it, and a recovery can continue from it."""
 
 
 class ReplicaLifecycle:
@@ -78,9 +75,8 @@ class ReplicaLifecycle:
         context: CoreContext,
         held: HeldReplicas,
         lost_logs: LostLogs,
-        reserves: Reserves,
-        aside: ReservesAside,
-        survivors: Survivors,
+        custody: Custody,
+        aside: CopiesAside,
         recovery: QuorumRecovery,
         outbox: Outbox,
     ) -> None:
@@ -96,9 +92,8 @@ class ReplicaLifecycle:
         self._work_for = context.work_for
         self._held = held
         self._lost_logs = lost_logs
-        self._reserves = reserves
+        self._custody = custody
         self._aside = aside
-        self._survivors = survivors
         self._recovery = recovery
         self._outbox = outbox
         self.absent: dict[ShardId, dict[ReplicaId, NodeId]] = {}
@@ -116,7 +111,7 @@ class ReplicaLifecycle:
 
     @property
     def has_copies(self) -> bool:
-        """Whether this node has a replica, whether running or stopped, or a reserve."""
+        """Whether this node has a replica, whether running or stopped, or a retired copy."""
         return bool(self._replicas or self._held.lost or self._held.reserved)
 
     # -- creation ----------------------------------------------------------------------------------------------------
@@ -156,7 +151,7 @@ class ReplicaLifecycle:
         The others wait, so that if their configuration is rolled back, they were never created and their ids were never used.
         """
         absent = self.absent.pop(replica.id, {})
-        if not may_invite(replica) or (replica.leads and not self._reserves.has_quorum(replica)):
+        if not may_invite(replica) or (replica.leads and not self._lost_logs.has_quorum(replica)):
             return
         shard = msgspec.structs.replace(replica.shard, replicas=())
         places = replica.raft.committed_configuration.places
@@ -169,7 +164,7 @@ class ReplicaLifecycle:
     def on_invite(self, node: NodeId, item: InviteItem, now_ms: float) -> None:
         """Create an empty replica.
 
-        If an older replica of the shard is running or its data is not erased yet, the invitation only removes it or sets it
+        If an older replica of the shard is running or its data is in the way, the invitation only retires it or sets it
         aside. The leader then sends another invitation.
         """
         shard = item.shard.shard
@@ -178,91 +173,35 @@ class ReplicaLifecycle:
         if not may_create or (record is not None and item.replica <= record.highest):
             return
         if shard in self._replicas:
-            self._remove(self._replicas[shard], item.term, is_vouched_for=False)
-        elif not self._moves_stopped(item):
+            self._remove(self._replicas[shard], item.term)
+        else:
             self.create(item, now_ms)
 
-    def _moves_stopped(self, item: InviteItem) -> bool:
-        """Start to set aside a stopped copy that occupies the place of an invited replica. Returns whether there is one."""
-        shard = item.shard.shard
+    def make_way(self, shard: ShardId, term: Term) -> bool:
+        """Start to set aside the stopped copy under a shard's keys, for a replica of `term`. Returns whether there is one."""
         record = self._held.records.get(shard)
         if record is None or record.replica:
             return False
-        if shard in self._held.lost:  # only a recovery makes it a reserve, and the invitation may be the first sign of one
-            self._reserves.keep(shard, item.term, is_vouched_for=True)
-        if shard not in self._held.reserves and not self._has_lost_data(shard):
-            return False
-        if self._needs_both(shard):
-            return True
-        # The earlier reserve may be the better one.
-        if self._keeps_aside(shard):
-            return False
-        # The earlier reserve would be overwritten. If a split-off shard still depends on it, the invitation has to wait.
-        if self._reserves.is_aside_needed(shard, max(record.shard.end, item.shard.end)):
-            return True
+        if shard in self._held.lost and skips_terms(record.term, term):  # no leader will replace it after a recovery
+            self._custody.retire(shard, term, RECOVERED)
         if shard in self._held.reserves:
-            self._aside.set_aside(shard)
-        else:
-            self._reserves.keep_lost_aside(shard, item.term)
-        return True
-
-    def _has_lost_data(self, shard: ShardId) -> bool:
-        """Whether a lost replica has any entries or checkpoints. Until it is replaced, they may be the last copy."""
-        salvage = self._lost_logs.salvage(shard)
-        return salvage is not None and bool(salvage.last_index if isinstance(salvage, Salvage) else salvage.saved)
-
-    def _needs_both(self, shard: ShardId) -> bool:
-        """Whether a stopped copy and the reserve that is set aside must both stay, because either may have unique data."""
-        if self._survivors.best_lacks_history(shard):
-            return not self._reserves.is_confirmed(shard)  # an only voter may have no other node for its second replica
-        copies = self._survivors.copies(shard)
-        if len(copies) <= 1 or self._reserves.may_drop_either(shard):
-            return False
-        best, other = copies
-        if other.is_corrupt and self._aside.is_corrupt(shard) and self._ends_at_split(shard):
-            return False
-        return best.is_corrupt or other.is_corrupt or other.end > best.end
-
-    def _keeps_aside(self, shard: ShardId) -> bool:
-        """Whether the reserve that is set aside is kept, rather than the one in place."""
-        if self._survivors.best_lacks_history(shard):  # the voters have confirmed the documents of the best copy
-            return not self._survivors.prefers_aside(shard)
-        return self._survivors.prefers_aside(shard) or (self._aside.is_corrupt(shard) and self._ends_at_split(shard))
-
-    def _ends_at_split(self, shard: ShardId) -> bool:
-        """Whether a stopped child has only the state that its split gave it. See `Reserves.delays_split`."""
-        record, salvage = self._held.records[shard], self._lost_logs.salvage(shard)
-        if salvage is None or not record.first.voters or record.first.loaded:
-            return False
-        return max(salvage.saved, salvage.last_index if isinstance(salvage, Salvage) else 0) <= record.shard.configured
+            self._aside.set_aside(self._held.reserves[shard])
+        elif self._lost_logs.has_data(shard):  # its loss stays recorded, so that the leader goes on replacing it
+            self._aside.set_aside(retired_record(record, None, term, record.why))
+        return self._aside.is_moving(shard)
 
     def vacate(self, shard: ShardId) -> Vacancy:
-        """Start to set aside a stopped copy whose place a split needs. It displaces neither a better nor a corrupt reserve."""
-        if self._aside.is_returning(shard):
-            return Vacancy.PENDING
-        if shard not in self._held.reserves:
-            return self._vacate_lost(shard)
-        if self._needs_both(shard):
-            return Vacancy.TAKEN
-        if self._keeps_aside(shard):
-            self._held.erase_reserve(shard)
-        elif self._aside.is_corrupt(shard):
-            return Vacancy.TAKEN
-        elif not self._reserves.is_aside_needed(shard, self._held.records[shard].shard.end):
-            self._aside.set_aside(shard)
-        return Vacancy.PENDING
-
-    def _vacate_lost(self, shard: ShardId) -> Vacancy:
-        salvage = self._lost_logs.salvage(shard)
-        if salvage is None or (isinstance(salvage, Salvage) and not salvage.last_index):
-            return Vacancy.FREE
-        if isinstance(salvage, Salvage) and salvage.configuration.voters:
-            return Vacancy.TAKEN
-        # One of two reserves would be erased, although no plan has named it.
-        if self._survivors.prefers_aside(shard) or self._aside.is_corrupt(shard):
-            return Vacancy.TAKEN
-        self._reserves.keep_lost(shard)
-        return Vacancy.PENDING
+        """Start to set aside a stopped copy whose place a split needs."""
+        if shard in self._held.lost and self._lost_logs.has_data(shard):
+            salvage, known = self._lost_logs.salvage(shard), self._router.map.get(shard)
+            if isinstance(salvage, Salvage) and salvage.configuration.voters:
+                return Vacancy.TAKEN
+            places = () if known is None or len(known.replicas) == 1 else known.replicas
+            is_counted_on = self._held.lost[shard].lost in [each.replica for each in places]
+            if is_counted_on and self._barred.isdisjoint(each.node for each in places):
+                return Vacancy.PENDING  # the split must not recreate a voter that has lost its promises
+            self._custody.retire(shard, Term(0), self._held.lost[shard].why)
+        return Vacancy.PENDING if self.make_way(shard, Term(0)) else Vacancy.FREE
 
     def create(self, item: InviteItem, now_ms: float) -> None:
         """Create an empty replica of a shard that has no running one here, without the checks of `on_invite`.
@@ -274,13 +213,10 @@ class ReplicaLifecycle:
         record = self._held.records.get(shard)
         if record is not None and item.replica <= record.highest:
             return
-        if shard in self._held.reopening or self._aside.is_returning(shard):
-            return
-        if shard in self._held.reserves:
-            self._held.erase_reserve(shard)
+        if shard in self._held.reopening or self.make_way(shard, item.term):
             return
         if record is not None and record.lost and shard not in self._held.erased_at:
-            self._held.erase(shard)
+            self._held.erase(shard)  # it has no entries, or `make_way` would have moved it
         if self._held.erased_at.get(shard) == self._outbox.written:
             return
         self._held.erased_at.pop(shard, None)
@@ -388,8 +324,7 @@ class ReplicaLifecycle:
                 f"cannot remove replica {item.replica} of shard {item.shard}: the configuration at or after entry "
                 f"{item.index} still includes it"
             )
-        is_whole = is_vouched_for(replica, node, item) and not any(unapplied_splits(replica))
-        self._remove(replica, item.term, is_vouched_for=is_whole)
+        self._remove(replica, item.term)
         if item.shard not in self._replicas and (leader := item.leader) and leader != self._node:
             self._router.hint(item.shard, leader)
 
@@ -400,14 +335,15 @@ class ReplicaLifecycle:
             return True  # the sender is in a timeline that the unfinished recovery ends
         return not self._barred and follows_unknown_recovery(replica.id, term, own, replica.replica, self._metadata.current)
 
-    def _remove(self, replica: ShardReplica, term: Term, *, is_vouched_for: bool) -> None:
-        """Stop a replica at a peer's word, and erase it unless it may be the last copy of some documents."""
-        if self._outlasts(replica, term):
+    def _remove(self, replica: ShardReplica, term: Term) -> None:
+        """Retire a replica at a peer's word. During a history handover it keeps running, and a later notice stops it."""
+        if self._outlasts(replica, term) or self._held.is_in_handover(replica.id):
             return
-        if self._reserves.keep(replica.id, term, is_vouched_for=is_vouched_for):
-            self._lost_logs.forget_salvage(replica.id)
+        if is_empty(replica):
+            self._held.remove_empty(replica.id, term)
         else:
-            self._held.remove(replica.id, term)
+            self._custody.retire(replica.id, term, RECOVERED if skips_terms(replica.raft.term, term) else REMOVED)
+            self._lost_logs.forget_salvage(replica.id)
 
     def on_inquiry(self, node: NodeId, item: InquiryItem, now_ms: float) -> None:
         """Notify a peer that its replica was removed, if the local replica knows that."""

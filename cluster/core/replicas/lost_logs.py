@@ -28,8 +28,8 @@ import msgspec
 from cluster.core.context import CoreContext
 from cluster.core.node_metadata import Held
 from cluster.core.placement.confchange import REPLACING_MS, ConfigurationChanges, status_of
-from cluster.core.replicas.held import HeldReplicas
-from cluster.core.replicas.reserves import NO_REPLICA, Reserves
+from cluster.core.replicas.custody import REMOVED, Custody
+from cluster.core.replicas.held import NO_REPLICA, HeldReplicas
 from cluster.errors import ChangePending, InvalidRequest, LearnerBehind, NotLeader, Transferring
 from cluster.ids import SYSTEM_SHARD, NodeId, ReplicaId, ShardId, Term
 from cluster.placement.move import Action, next_replacement
@@ -65,19 +65,21 @@ class LostLogs:
         self,
         context: CoreContext,
         held: HeldReplicas,
-        reserves: Reserves,
+        custody: Custody,
         changes: ConfigurationChanges,
         read_salvage: ReadSalvage,
         *,
         blank: bool,
     ) -> None:
+        self._node = context.node
+        self._connected = context.connected
         self._replicas = context.replicas
         self._router = context.router
         self._liveness = context.liveness
         self._turn = context.turn
         self._replica_changed = context.replica_changed
         self._held = held
-        self._reserves = reserves
+        self._custody = custody
         self._changes = changes
         self._read_salvage = read_salvage
         self._blank = blank
@@ -151,13 +153,18 @@ class LostLogs:
         self._liveness.refuse(shard)
 
     def salvage(self, shard: ShardId) -> Salvage | Unsalvageable | None:
-        """Return the recoverable state of a lost replica or a reserve, or None unless one is stopped and still on disk."""
+        """Return the recoverable state of a lost replica or retired copy, or None unless one is stopped and still on disk."""
         record = self._held.lost.get(shard) or self._held.reserves.get(shard)
         if record is None or record.replica or shard in self._held.erased_at:
             return None
         if shard not in self._salvages:
             self._salvages[shard] = self._read_salvage(shard, record.first)
         return self._salvages[shard]
+
+    def has_data(self, shard: ShardId) -> bool:
+        """Whether a stopped replica has any entries or checkpoints under the shard's keys."""
+        salvage = self.salvage(shard)
+        return salvage is not None and bool(salvage.last_index if isinstance(salvage, Salvage) else salvage.saved)
 
     def forget_salvage(self, shard: ShardId) -> None:
         """Discard the cached state of an earlier replica of this shard."""
@@ -189,7 +196,7 @@ class LostLogs:
         replica, salvage = self._replicas.get(shard), self._salvages.get(shard)
         if replica is not None:  # an interrupted recovery may have revived it
             return _is_only_voter(record.lost, replica.raft.configuration)
-        if isinstance(salvage, Unsalvageable) and shard in self._held.aside:  # a recovery may continue from the reserve
+        if isinstance(salvage, Unsalvageable) and shard in self._held.places:  # a recovery may use a retired copy
             known = self._router.map.get(shard)
             return known is not None and [each.replica for each in known.replicas] == [record.lost]
         return isinstance(salvage, Salvage) and _is_only_voter(record.lost, salvage.configuration)
@@ -221,14 +228,8 @@ class LostLogs:
         if item.over:
             if record is None or record.reserve or record.lost != item.replica:
                 return
-            if not self._reserves.keep(shard, item.term, is_vouched_for=record.shard.end <= item.shard.end):
-                # The removal is committed, so leaders from this term onward know it. Earlier ones may still count the lost
-                # replica.
-                term = max(record.term, item.term)
-                self._held.erase(shard)
-                self._held.save(msgspec.structs.replace(record, term=term, lost=NO_REPLICA, why=""))
-                self._liveness.floor_term(shard, term)
-                self._liveness.accept(shard)
+            # The removal is committed, so leaders from this term onward know it. Earlier ones may still count the lost replica.
+            self._custody.retire(shard, item.term, REMOVED)
         elif self._may_have_had(shard, item.replica):
             term = record.term if record is not None else item.term
             self._salvages.pop(shard, None)
@@ -240,9 +241,9 @@ class LostLogs:
     def _may_have_had(self, shard: ShardId, replica: ReplicaId) -> bool:
         """Whether a replica may have been in a store that this node lost.
 
-        A node stays blank permanently. A reserve shows that a recovery has removed all replicas from before the loss.
+        A node stays blank permanently. A retired copy shows that the replicas from before the loss were removed.
         """
-        if not self._blank or shard in self._held.reserves or shard in self._held.aside:
+        if not self._blank or shard in self._held.reserves or shard in self._held.places:
             return False
         record = self._held.records.get(shard)
         return record is None or replica > record.highest
@@ -288,10 +289,16 @@ class LostLogs:
             step = next_replacement(status, lost, node, wanted=wanted)
             if step.action is Action.CHANGE:
                 self._changes.take_step(replica, status, step, now_ms)
-            elif step.action is Action.DONE and status.on(node) is None and self._reserves.has_quorum(replica):
+            elif step.action is Action.DONE and status.on(node) is None and self.has_quorum(replica):
                 self._tell(node, replica, lost, over=True)
         except (NotLeader, ChangePending, LearnerBehind, Transferring, InvalidRequest):
             pass  # retried at the next heartbeat; a quiescent leader may learn only now that it was deposed
+
+    def has_quorum(self, leader: ShardReplica) -> bool:
+        """Whether a majority of a local leader's voters is reachable. A quiescent leader does not step down without one."""
+        now = leader.raft.configuration
+        reachable = {self._node} | {node for _, node in now.places if node in self._connected} - self._liveness.silent
+        return vote_result(now, {each: node in reachable for each, node in now.places}) is VoteResult.WON
 
     def _tell(self, node: NodeId, replica: ShardReplica, lost: ReplicaId, *, over: bool) -> None:
         shard = msgspec.structs.replace(replica.shard, replicas=())

@@ -1,10 +1,9 @@
-"""Delays the deletion of a split-off range from a replica until that range has another copy.
+"""Applies the rule of `cluster.core.replicas.custody` to a running replica that must drop a hash range.
 
-A replica deletes the range without handing it to a local child if a snapshot skips the split, if it was no voter at the split,
-or if a local child exists already but is narrower. By then the split-off shards may have lost all their replicas.
+A replica drops a range without handing it to a local child if a snapshot skips the split, if it was no voter at the split, if a
+recovery cedes the range, or if the child stops or splits before it has inherited the command history.
 
-Invariant: such a deletion waits until the split-off shards confirm their copies, or else until the replica is copied aside as a
-reserve (`cluster.core.replicas.reserves`).
+Invariant: the replica stops answering for the range, and drops it only once it is covered, or in a local retired copy.
 """
 
 from __future__ import annotations
@@ -12,149 +11,97 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from cluster.core.context import CoreContext
-from cluster.core.replicas.aside import ReservesAside
+from cluster.core.replicas.aside import CopiesAside
+from cluster.core.replicas.custody import Custody
 from cluster.core.replicas.held import HeldReplicas
-from cluster.core.replicas.reserves import NARROWED, Reserves, is_empty, is_faulty, log_end, reserve_of
-from cluster.core.replicas.second_copies import SecondCopies
-from cluster.core.replicas.unapplied import unapplied_splits
-from cluster.ids import LogIndex, ReplicaId, ShardId, Term
+from cluster.core.replicas.labels import labels_of, within
+from cluster.core.replicas.witnesses import Witnesses
+from cluster.ids import ReplicaId, ShardId
+from cluster.shard.messages.copies import Label
 from cluster.shard.replica import ShardReplica
-from cluster.shard.salvage import Salvage
-from cluster.shard.split import awaits_release
-from cluster.shardmap.map import Shard
+from cluster.shardmap.hashing import HASH_SPACE
 
-CONFIRM_ROUNDS = 2
-"""The number of housekeeping rounds for which a replica awaits confirmations before it is copied aside."""
-
-STARTING_ROUNDS = 15
-"""The additional rounds for which a split awaits a child that may be starting. It confirms only once it has its history."""
+PATIENT_ROUNDS = 15
+"""The housekeeping rounds for which a replica awaits witnesses that may be starting, before it is copied aside."""
 
 RETRY_ROUNDS = 60
-"""The number of housekeeping rounds after which a copy that has filled the disk is tried again."""
+"""The housekeeping rounds after which a copy that has filled the disk is tried again."""
 
 
 @dataclass(slots=True)
 class _Waiting:
-    """A replica that is waiting to delete its hashes from `end` onward.
+    """A replica that is waiting to drop the data with these labels.
 
-    rounds: the housekeeping rounds that remain before the replica is copied aside.
-    starting_rounds: what remains of `STARTING_ROUNDS`.
-    copied: the term and index of its last entry when it was copied. A corrupt copy cannot tell.
+    rounds: the housekeeping rounds for which it has waited.
     """
 
     replica: ReplicaId
-    end: int
-    rounds: int = CONFIRM_ROUNDS
-    starting_rounds: int = STARTING_ROUNDS
-    copied: tuple[Term, LogIndex] | None = None
+    labels: list[Label]
+    rounds: int = 0
 
 
 class Narrowing:
-    """The guard that decides when a replica may delete a split-off range, and copies the replica aside if necessary."""
+    """The component that decides when a replica may drop a range, and copies the replica aside if no witnesses respond."""
 
     def __init__(
-        self, context: CoreContext, held: HeldReplicas, aside: ReservesAside, reserves: Reserves, second_copies: SecondCopies
+        self, context: CoreContext, held: HeldReplicas, aside: CopiesAside, custody: Custody, witnesses: Witnesses
     ) -> None:
-        self._replicas = context.replicas
-        self._router = context.router
+        self._context = context
         self._held = held
         self._aside = aside
-        self._reserves = reserves
-        self._second_copies = second_copies
+        self._custody = custody
+        self._witnesses = witnesses
         self._waiting: dict[ShardId, _Waiting] = {}
-        held.guard_narrowing(self.may_narrow)
+        held.guard_narrowing(self.may_drop)
 
-    def may_narrow(self, replica: ShardReplica, end: int) -> bool:
-        """Return whether a replica may delete its hashes from `end` onward. If not, start to make that safe."""
-        if is_empty(replica):
-            return True
-        waiting = self._waiting.setdefault(replica.id, _Waiting(replica.replica, end))
-        waiting.end = end
-        self._second_copies.ask_also(self._split_off(replica.id, end))
-        return self._has_other_copy(replica, waiting)
+    def may_drop(self, replica: ShardReplica, start: int) -> bool:
+        """Return whether a replica may drop its data from hash `start` onward. If not, start to make that safe."""
+        labels = within(labels_of(replica), start, HASH_SPACE)
+        waiting = self._waiting.setdefault(replica.id, _Waiting(replica.replica, labels))
+        waiting.labels = labels
+        self._held.narrowing[replica.id] = min(start, replica.cache.interval[1])
+        self._witnesses.ask(labels)
+        return self._is_safe(replica, labels)
 
-    def make_reserves(self) -> None:
-        """Copy aside the replicas that have waited in vain. Called in each housekeeping round, before its queries."""
+    def _is_safe(self, replica: ShardReplica, labels: list[Label]) -> bool:
+        return self._aside.has_copy(replica, labels) or self._custody.is_covered(labels, is_blocking=True)
+
+    def end_round(self) -> None:
+        """Copy aside the replicas that have waited in vain. Called by housekeeping, before it discards the responses."""
         for shard, waiting in list(self._waiting.items()):
-            self._make_reserve(shard, waiting)
+            replica = self._context.replicas.get(shard)
+            if replica is None and self._held.records[shard].replica == waiting.replica:
+                if shard in self._held.suspended and self._aside.lacks_room:
+                    self._aside.cancel(shard)  # the replica resumes, and witnesses need no disk space
+                    waiting.rounds = -RETRY_ROUNDS
+            elif replica is None or replica.replica != waiting.replica or not _is_dropping(replica, waiting.labels):
+                del self._waiting[shard], self._held.narrowing[shard]
+            elif not self._is_safe(replica, waiting.labels):
+                waiting.rounds += 1
+                is_due = waiting.rounds > (PATIENT_ROUNDS if self._may_be_covered(waiting.labels) else 0)
+                if is_due and not (replica.health.no_room or self._held.is_in_handover(shard)):
+                    self._aside.copy_aside(replica, labels_of(replica), "it had to drop a hash range")
 
-    def ask(self) -> None:
-        """Add the split-off shards to the queries of a new housekeeping round."""
-        for shard, waiting in self._waiting.items():
-            self._second_copies.ask_also(self._split_off(shard, waiting.end))
+    def begin_round(self) -> None:
+        """Add the waiting replicas to the queries of a new round."""
+        self._witnesses.ask([label for waiting in self._waiting.values() for label in waiting.labels])
 
-    def _split_off(self, shard: ShardId, end: int) -> tuple[Shard, ...]:
-        return self._router.map.starting_in(end, self._held.records[shard].shard.end)
-
-    def _has_other_copy(self, replica: ShardReplica, waiting: _Waiting) -> bool:
-        """Whether the hashes to delete are in the split-off shards, or in a reserve that has all their entries."""
-        record = self._held.records[replica.id]
-        if self._reserves.is_spare_from(reserve_of(record, replica, replica.raft.term, NARROWED), waiting.end):
-            return True
-        copied = self._aside.salvage(replica.id)
-        if copied is None or (aside := self._held.aside[replica.id].reserve).shard.end < record.shard.end:
-            return False
-        is_own = (aside.lost, aside.shard.end) == (record.replica, record.shard.end)
-        if is_own and is_faulty(replica):  # a faulty copy displaces no earlier one
-            return True
-        needed = _last_entry_for(replica, waiting.end)
-        if is_own and waiting.copied is not None and waiting.copied >= needed:
-            return True
-        return isinstance(copied, Salvage) and (copied.last_term, copied.last_index) >= needed
-
-    def _make_reserve(self, shard: ShardId, waiting: _Waiting) -> None:
-        record, replica, aside = self._held.records[shard], self._replicas.get(shard), self._held.aside.get(shard)
-        if replica is None and record.replica == waiting.replica:
-            if self._aside.is_stalled(shard) and aside is not None and aside.reserve.why == NARROWED:
-                self._aside.erase(shard)  # the replica resumes, and a confirmation needs no disk space
-                waiting.rounds, waiting.copied = RETRY_ROUNDS, None
-        elif replica is None or replica.replica != waiting.replica or not _is_waiting(replica, waiting.end):
-            del self._waiting[shard]
-        elif self._has_other_copy(replica, waiting):
-            return
-        elif waiting.starting_rounds and self._may_be_starting(replica, waiting.end):
-            waiting.starting_rounds -= 1
-        else:
-            waiting.rounds -= 1
-            if waiting.rounds <= 0 and self._may_copy(replica):
-                waiting.copied = log_end(replica)
-                self._aside.copy_aside(reserve_of(record, replica, replica.raft.term, NARROWED))
-
-    def _may_be_starting(self, replica: ShardReplica, end: int) -> bool:
-        """Whether a replica is at a split whose child is reachable, or is not in the map yet.
-
-        A child with one voter is not waited for. Its second replica may be destined for this node, which accepts it only after
-        the split.
-        """
-        children = self._split_off(replica.id, end)
-        may_confirm = all(len(each.replicas) > 1 and self._second_copies.has_majority(each) for each in children)
-        return awaits_release(replica) and may_confirm
-
-    def _may_copy(self, replica: ShardReplica) -> bool:
-        """Whether a replica can be copied aside now. It displaces only an earlier copy of itself that it supersedes."""
-        if replica.health.no_room or self._reserves.is_in_handover(replica.id):
-            return False
-        aside = self._held.aside.get(replica.id)
-        if aside is None:
-            return True
-        is_earlier = aside.reserve.lost == replica.replica and not is_faulty(replica)
-        return is_earlier and not self._reserves.is_aside_needed(replica.id, replica.cache.interval[1])
+    def _may_be_covered(self, labels: list[Label]) -> bool:
+        """Whether enough replicas of the labels' hashes are running to make waiting worthwhile."""
+        context = self._context
+        wanted = context.metadata.current.placement.replication_factor
+        return all(
+            sum(place.node in context.connected for place in shard.replicas) >= wanted
+            or (shard.start > label.log_start and shard.shard in context.replicas)
+            for shard, label in self._witnesses.parts(labels)
+        )
 
 
-def _is_waiting(replica: ShardReplica, end: int) -> bool:
-    """Whether a replica is at a split or has begun to receive a snapshot, and still has hashes from `end` onward."""
+def _is_dropping(replica: ShardReplica, labels: list[Label]) -> bool:
+    """Whether a replica is still at the split, the snapshot or the handover that drops the labels."""
+    if not labels or replica.health.failed:
+        return False
+    if labels[0].start >= replica.cache.interval[1]:
+        return replica.stored.leaving is not None and replica.stored.leaving.waits
     is_at_split = replica.split_staging is not None and replica.split_staging.awaited
-    is_receiving = replica.stored.partial is not None and not replica.leads
-    return (is_at_split or is_receiving) and not replica.health.failed and end < replica.cache.interval[1]
-
-
-def _last_entry_for(replica: ShardReplica, end: int) -> tuple[Term, LogIndex]:
-    """Return the term and index of a replica's last entry that can affect its hashes from `end` onward.
-
-    A replica that is not applying still appends, so a copy may never reach the end of its log.
-    """
-    raft = replica.raft
-    for split in unapplied_splits(replica):
-        if split.at <= end and split.line == raft.configuration.lineage.line:
-            return raft.term_of(split.index), split.index
-    return log_end(replica)
+    return is_at_split or (replica.stored.partial is not None and not replica.leads)

@@ -13,8 +13,8 @@ crash leaves either the old replica or the new one. If a recent snapshot left ch
 entries are appended first, so that all later entries are new to every document. No replay can reproduce that state, so the
 archive gets a gap there.
 
-A replica whose log is lost, or a reserve, can also be the source. It is first revived under an id that is in no configuration.
-A reserve that is set aside is moved back before that.
+A replica whose log is lost, or a retired copy, can also be the source. It is first revived under an id that is in no
+configuration. A copy that is set aside is moved back before that.
 
 Invariant: no earlier replica has the new id, and this node accepts no message addressed to an older id.
 
@@ -30,12 +30,12 @@ import msgspec
 
 from cluster.core import node_metadata
 from cluster.core.context import CoreContext
-from cluster.core.replicas.aside import ReservesAside
-from cluster.core.replicas.held import HeldReplicas
+from cluster.core.replicas.aside import CopiesAside
+from cluster.core.replicas.custody import RECOVERED, Custody
+from cluster.core.replicas.held import HeldReplicas, is_empty, retired_record
+from cluster.core.replicas.labels import labels_of
 from cluster.core.replicas.lost_logs import LostLogs
-from cluster.core.replicas.reserves import Reserves
 from cluster.core.replicas.survivors import Survivors, surviving
-from cluster.core.replicas.unapplied import unapplied_splits
 from cluster.errors import (
     InvalidRequest,
     NodeAlive,
@@ -55,7 +55,7 @@ from cluster.raft.messages import Configuration, HardState, Message, RequestVote
 from cluster.raft.state import NOBODY
 from cluster.shard.model.entries import SEMANTICS_MIN, SplitEntry, encode_split
 from cluster.shard.replica import ShardReplica
-from cluster.shard.salvage import Salvage, Unsalvageable
+from cluster.shard.salvage import Salvage
 from cluster.shardmap.map import Split
 from cluster.shardmap.recoveries import recorded_system_fork, recorded_system_replica
 
@@ -80,8 +80,8 @@ class QuorumRecovery:
         context: CoreContext,
         held: HeldReplicas,
         lost_logs: LostLogs,
-        reserves: Reserves,
-        aside: ReservesAside,
+        custody: Custody,
+        aside: CopiesAside,
         survivors: Survivors,
         agreed: Sequence[Continuation],
         ended_lines: dict[ShardId, int],
@@ -99,7 +99,7 @@ class QuorumRecovery:
         self._replica_changed = context.replica_changed
         self._held = held
         self._lost_logs = lost_logs
-        self._reserves = reserves
+        self._custody = custody
         self._aside = aside
         self._survivors = survivors
         self._agreed = {each.shard: each for each in agreed}
@@ -109,6 +109,8 @@ class QuorumRecovery:
         """The damaged copies in the last survey."""
         self._planned: frozenset[_Damage] = frozenset()
         """The damaged copies in the survey that preceded the last accepted plan."""
+        self._replaced: set[ShardId] = set()
+        """The shards whose replica that plan replaces with a base, so that its retired copies are no sources."""
 
     @property
     def opens_shards(self) -> bool:
@@ -126,7 +128,7 @@ class QuorumRecovery:
 
     @property
     def reserved(self) -> list[ShardId]:
-        """The shards of which this node keeps a reserve."""
+        """The shards of which this node keeps a retired copy."""
         return sorted({each.shard for each in self._held.reserved})
 
     def survey(self, lost: frozenset[NodeId]) -> Survey:
@@ -203,6 +205,7 @@ class QuorumRecovery:
             raise NodeAlive(f"{self._node} is not lost: it is responding", node=self._node)
         self._survivors.check_covered(continuations)
         self._planned = self._reported
+        self._replaced.clear()
         agreed = (self._agreed if nodes <= self._barred else {}) | {each.shard: each for each in continuations}
         if agreed != self._agreed:
             self._agreed = agreed
@@ -234,9 +237,8 @@ class QuorumRecovery:
     def _remove_abandoned(self, continuations: Sequence[Continuation]) -> None:
         """Remove the empty replicas of shards whose split the plan undoes. They would keep the range from their parents."""
         for shard, replica in list(self._replicas.items()):
-            is_empty = not (replica.raft.configuration.voters or replica.stored.newest_entry)
-            if is_empty and any(each.start < replica.shard.start < each.end for each in continuations):
-                self._held.remove(shard, Term(0))
+            if is_empty(replica) and any(each.start < replica.shard.start < each.end for each in continuations):
+                self._held.remove_empty(shard, Term(0))
 
     def lost_members(self, replica: ShardReplica, vacated: Collection[NodeId], now_ms: float) -> list[ReplicaId]:
         """Return the members that are on fenced or vacated nodes, or that have lost their logs.
@@ -265,29 +267,38 @@ class QuorumRecovery:
             raise QuorumStands(f"shard {shard} still has a majority without the lost nodes", shard=shard)
         return gone
 
-    def put_back(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> None:
-        """If the best local copy is a reserve that is set aside, start to move it back over the unfinished replica.
+    def prepare_source(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> bool:
+        """Take the next step toward having the best local copy under the shard's keys, ready for `revive`.
 
-        Raises QuorumStands and StaleConfiguration.
+        Returns whether a copy is moving, in which case call this again afterward. Raises QuorumStands and StaleConfiguration.
         """
-        salvage = self._aside.salvage(shard)
-        if isinstance(salvage, Salvage) and self._survivors.prefers_aside(shard):
-            self._lost_of(shard, salvage.configuration, NOBODY, vacated, now_ms)
-            self._check_planned(shard)
-            self._aside.put_back(shard)
+        place = None if shard in self._replaced else self._survivors.preferred_place(shard)
+        salvage = self._lost_logs.salvage(shard) if place is None else self._aside.salvage(place)
+        if self._aside.is_moving(shard) or not isinstance(salvage, Salvage):
+            return self._aside.is_moving(shard)
+        self._lost_of(shard, salvage.configuration, NOBODY, vacated, now_ms)
+        self._check_planned(shard)
+        record = self._held.records[shard]
+        if place is None:
+            has_duplicate = any(self._held.aside[each].reserve.lost == record.lost for each in self._aside.places_of(shard))
+            if salvage.damaged_through and not has_duplicate:  # reviving it cuts off its log
+                self._aside.set_aside(retired_record(record, None, Term(0), "its log is corrupt"), keeps_original=True)
+        elif record.replica or record.lost:
+            if not record.reserve:
+                self._custody.retire(shard, Term(0), RECOVERED)
+            self._aside.set_aside(self._held.reserves[shard])
+        else:
+            self._aside.put_back(place)
             self._lost_logs.forget_salvage(shard)
+        return self._aside.is_moving(shard)
 
     def _check_planned(self, shard: ShardId) -> None:
-        """Raise StaleConfiguration if a copy has damage that the plan could not warn of. The caller would delete that data."""
+        """Raise StaleConfiguration if a copy has damage that the plan could not warn of. The caller would give it up."""
         if not _damage_in(self._survivors.copies(shard)) <= self._planned:
             raise StaleConfiguration(f"{self._node} has found corruption in shard {shard} since the recovery was planned")
 
-    def is_putting_back(self, shard: ShardId) -> bool:
-        """Whether `revive` must wait for `put_back` to finish."""
-        return self._aside.is_returning(shard)
-
     def revive(self, shard: ShardId, vacated: Collection[NodeId], now_ms: float) -> bool:
-        """Reopen a lost replica or a reserve if it can be salvaged, and return whether it can.
+        """Reopen a lost replica or a retired copy if it can be salvaged, and return whether it can.
 
         Its new id is above any that the lost nodes may have allocated, and below that of the recovered replica. Raises
         QuorumStands and StaleConfiguration.
@@ -300,7 +311,7 @@ class QuorumRecovery:
         self._lost_of(shard, salvage.configuration, replica, vacated, now_ms)
         self._check_planned(shard)
         salvage.write(self._turn.batch)
-        self._held.save(msgspec.structs.replace(record, replica=replica, highest=replica, reserve=False))
+        self._held.save(msgspec.structs.replace(record, replica=replica, highest=replica, reserve=False, labels=None))
         self._held.open_again(shard)
         return True
 
@@ -314,37 +325,17 @@ class QuorumRecovery:
         self._held.open_again(shard)
         return True
 
-    def dropped_by(self, order: ShardRecovery) -> list[int]:
-        """Return the first hash of each range that the replica may delete once it is recovered.
-
-        An unapplied cession of an earlier recovery takes effect first, even if this order would keep the range.
-        """
-        dropped = [each.at for each in order.cessions if not each.creates]
-        if order.cessions and (replica := self._replicas.get(order.shard)) is not None:
-            dropped += [each.at for each in unapplied_splits(replica) if each.line != replica.raft.configuration.lineage.line]
-        return dropped
-
-    def preserve(self, order: ShardRecovery, end: int, now_ms: float) -> None:
-        """Keep a reserve of a replica whose hashes from `end` onward the order deletes. The copy is done once `is_settled`.
-
-        Raises QuorumStands.
-        """
+    def preserve(self, order: ShardRecovery, now_ms: float) -> None:
+        """Start to duplicate the running replica that a base will replace, unless that has happened. Raises QuorumStands."""
+        self._replaced.add(order.shard)
         replica = self._replicas.get(order.shard)
-        if replica is not None and replica.replica != order.replica and end < replica.cache.interval[1]:
+        if replica is not None and replica.replica != order.replica:
             self.lost_members(replica, order.vacated, now_ms)
-            self._reserves.preserve(order.shard, end, order.term)
-
-    def set_aside_corrupt(self, order: ShardRecovery) -> None:
-        """Start to set aside a stopped copy that cannot be revived, so that it outlasts an interrupted load of a base."""
-        shard = order.shard
-        if self._barred and shard not in self._held.aside and isinstance(self._lost_logs.salvage(shard), Unsalvageable):
-            if shard in self._held.lost:
-                self._reserves.keep(shard, order.term, is_vouched_for=False)
-            if shard in self._held.reserves:
-                self._aside.set_aside(shard)
+            if not self._aside.has_copy(replica, labels := labels_of(replica)):
+                self._aside.copy_aside(replica, labels, "a recovery has replaced it")
 
     def is_moving(self, shard: ShardId) -> bool:
-        """Whether a reserve of this shard is being set aside or moved back."""
+        """Whether a retired copy of this shard is being set aside or moved back."""
         return self._aside.is_moving(shard)
 
     def is_erasing(self, shard: ShardId) -> bool:

@@ -15,18 +15,17 @@ Invariant: slices are small and separated by pauses, so neither copying nor eras
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 
 from msgspec.structs import replace
 
 from cluster.core.context import CoreContext
 from cluster.core.divergence.detector import DivergenceDetector
-from cluster.core.replicas.held import HeldReplicas
+from cluster.core.replicas.held import HeldReplicas, is_empty
 from cluster.core.replicas.lifecycle import Vacancy
 from cluster.core.replicas.narrowing import Narrowing
-from cluster.core.replicas.reserves import Reserves
 from cluster.errors import StorageDamaged
-from cluster.ids import DocumentId, NodeId, ShardId
+from cluster.ids import NodeId, ShardId
 from cluster.shard.persistence.split_data import NO_HEIR, SplitChild, SplitLeftovers, SplitStaging
 from cluster.shard.replica import ShardReplica
 from cluster.shard.split import awaits_release, obstacle, prepare, propose
@@ -49,14 +48,13 @@ class SplitExecutor:
 
     locate: starts a search for a shard's leader.
     report: reports a finished split to the system shard. Called on the node that leads the child.
-    vacate: starts to move a reserve or an unusable lost replica out of its shard's keys.
+    vacate: starts to move a retired copy or an unusable lost replica out of its shard's keys.
     """
 
     def __init__(
         self,
         context: CoreContext,
         held: HeldReplicas,
-        reserves: Reserves,
         narrowing: Narrowing,
         locate: Callable[[ShardId], NodeId | None],
         report: Callable[[Split, ShardReplica, float], None],
@@ -72,7 +70,6 @@ class SplitExecutor:
         self._work_for = context.work_for
         self._contain = context.contain
         self._held = held
-        self._reserves = reserves
         self._narrowing = narrowing
         self._locate = locate
         self._report = report
@@ -91,8 +88,6 @@ class SplitExecutor:
         """The shards that are erasing documents that moved to a child."""
         self._waiting: set[ShardId] = set()
         """The erasing shards that are blocked. That can last long, so they retry only with the reports."""
-        self._given: dict[ShardId, dict[ShardId, ShardReplica]] = {}
-        """For each erasing shard, the replicas that took history from it because no other replica supplied it."""
         self._due_ms = 0.0
         self._report_due_ms = 0.0
         self.decided()
@@ -215,12 +210,8 @@ class SplitExecutor:
         with self._work_for(replica):
             if record is not None and record.replica:
                 self._yield_to_loaded(replica, staging, now_ms)
-            elif awaits_release(replica):
-                self._release(replica, staging, staging.split.at, now_ms)
-            elif self._reserves.delays_split(replica, staging):
-                return
-            elif (vacancy := self._vacate(staging.split.child)) is Vacancy.TAKEN:
-                self._supersede(replica, staging, now_ms)
+            elif awaits_release(replica) or (vacancy := self._vacate(staging.split.child)) is Vacancy.TAKEN:
+                self._release(replica, staging, now_ms)
             elif vacancy is Vacancy.FREE and not self._awaits_erasure(replica, staging.split):
                 self._copy_slice(replica, staging, now_ms)
 
@@ -241,20 +232,14 @@ class SplitExecutor:
         child = self._replicas.get(staging.split.child)
         if child is None:
             return  # it is being reopened
-        if child.raft.configuration.voters:
-            self._supersede(replica, staging, now_ms)
-        elif awaits_release(replica):
-            self._release(replica, staging, staging.split.at, now_ms)
+        if not is_empty(child) or awaits_release(replica):
+            self._release(replica, staging, now_ms)
         elif staging.awaited:
-            self._held.remove(child.id, child.raft.term)
+            self._held.remove_empty(child.id, child.raft.term)
 
-    def _supersede(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
-        """Let a split proceed without creating its child, because this node has a copy of that shard already."""
-        self._release(replica, staging, self._held.records[staging.split.child].shard.end, now_ms)
-
-    def _release(self, replica: ShardReplica, staging: SplitStaging, end: int, now_ms: float) -> None:
-        """Let a split delete the child's range, once the hashes from `end` onward have another copy."""
-        if end < replica.cache.interval[1] and not (staging.awaited and self._narrowing.may_narrow(replica, end)):
+    def _release(self, replica: ShardReplica, staging: SplitStaging, now_ms: float) -> None:
+        """Let a split proceed without creating its child here, once the replica may drop the child's range."""
+        if not (staging.awaited and self._narrowing.may_drop(replica, staging.split.at)):
             return
         staging.superseded = True
         if replica.retry_apply():
@@ -282,7 +267,6 @@ class SplitExecutor:
         leaving = replica.stored.leaving if replica is not None else None
         if replica is None or leaving is None:
             del self._erasing[shard]
-            self._given.pop(shard, None)
             return
         if replica.stored.has_stale_history and not replica.health.failed:
             with self._work_for(replica):
@@ -296,22 +280,17 @@ class SplitExecutor:
         child = self._replicas.get(leaving.heir.shard)
         self._turn.complete = len(self._turn.batch.operations)
         try:
-            replica.stored.clear_away(self._turn.batch, partial(self._heir_of, replica))
+            replica.stored.clear_away(self._turn.batch, cache(partial(self._may_delete, replica, leaving)))
         except StorageDamaged as error:
             replica.found_unreadable(error.message, self._turn)
             self._replica_changed(replica, now_ms)
             return
         except Exception as error:
-            for each in (replica, *self._given.pop(shard, {}).values()):  # `_heir_of` may have changed them
-                self._contain(each, error)
+            self._contain(replica, error)
             return
         if leaving.waits:
             self._waiting.add(shard)
         done = replica.stored.leaving is None
-        for other in self._given.pop(shard, {}).values() if done and not leaving.damaged else ():
-            if other is self._replicas.get(other.id) and other.stored.lacking is not None:
-                with self._work_for(other):
-                    other.stored.lack_only(leaving.heir.whole_through, other.stored.lacking.last, self._turn)
         if child is not None:
             if not leaving.waits:
                 child.stored.inherits_until_ms = now_ms + INHERITS_MS
@@ -333,27 +312,10 @@ class SplitExecutor:
         elif lacking.last == child.shard.configured + 1 and done and leaving.gaps_through and not leaving.damaged:
             child.stored.lack_only(leaving.heir.whole_through, leaving.gaps_through, self._turn)
 
-    def _heir_of(self, replica: ShardReplica, document: DocumentId) -> ShardId | None:
-        """Choose the recipient of a history that the child does not inherit (`HeirOf`).
-
-        It may be the only copy, so it is kept until the local replica of the document's shard has fetched it from its peers, or
-        has failed to.
-        """
-        known = self._router.map
-        owner = known.shard(known.shard_of(document.space, document.key))
-        here = self._replicas.get(owner.shard)
-        if here is None:
-            return NO_HEIR if owner.replica_on(self._node) is None else None
-        if not here.applied or not here.cache.owns(document.space, document.key):
-            return None  # its snapshot is pending, or the map is missing a split
-        if here.stored.lacking is None or here.stored.lacking.first:
-            return NO_HEIR
-        if not here.stored.asked_in_vain:
-            return None
-        if replica.stored.old_history is not None:
-            here.stored.note_cut(self._turn.batch)
-        self._given.setdefault(replica.id, {})[here.id] = here
-        return here.id
+    def _may_delete(self, replica: ShardReplica, leaving: SplitLeftovers) -> bool:
+        """Whether the history that no child inherits may go. A split without a child has waited for that already."""
+        start = max(replica.cache.interval[1], leaving.heir.end)
+        return leaving.heir.shard == NO_HEIR or self._narrowing.may_drop(replica, start)
 
     def _as_now(self, heir: SplitChild) -> SplitChild:
         """Narrow the child to the range that this node still holds.

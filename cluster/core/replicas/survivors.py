@@ -1,7 +1,7 @@
-"""Describes this node's replicas to a recovery, and rejects a plan that would erase more data than it declares.
+"""Describes this node's replicas to a recovery, and rejects a plan that would give up more data than it declares.
 
-A replica counts even if it is not running or has no configuration. If a reserve is set aside for it, both copies count. The
-shard itself can continue only from the better one: the newer of those that are not corrupt.
+A replica counts even if it is not running or has no configuration. So do the retired copies that are set aside. The
+shard itself can continue only from the best one: the newest of those that are not corrupt.
 
 Invariant: a recovery proceeds only if no local replica has entries or command history that its range's source lacks, unless
 the plan lists the replica as forfeited. This check is independent of the planner's logic.
@@ -17,7 +17,7 @@ from functools import partial
 from cluster.core.context import CoreContext
 from cluster.core.divergence.reports import DivergenceReports
 from cluster.core.node_metadata import Held
-from cluster.core.replicas.aside import ReservesAside
+from cluster.core.replicas.aside import CopiesAside
 from cluster.core.replicas.held import HeldReplicas, halted_at
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.unapplied import READ_BYTES, logged_split, unapplied_splits
@@ -47,14 +47,14 @@ ReadRecord = Callable[[DocumentId], bytes | None]
 
 
 class Survivors:
-    """The inventory of one node's replicas and reserves, with which a quorum recovery chooses and verifies what to keep."""
+    """The inventory of one node's replicas and retired copies, from which a quorum recovery chooses its sources."""
 
     def __init__(
         self,
         context: CoreContext,
         held: HeldReplicas,
         lost_logs: LostLogs,
-        aside: ReservesAside,
+        aside: CopiesAside,
         reports: DivergenceReports,
         refused_heals: Callable[[], list[RefusedHeal]],
     ) -> None:
@@ -76,7 +76,7 @@ class Survivors:
     def other_copies(self) -> tuple[SurvivingReplica, ...]:
         """Describe the copies that `surveyed` leaves out."""
         refused = self._readable_refusals()
-        return tuple([each for shard in sorted(self._held.aside) for each in self._copies(shard, refused)[1:]])
+        return tuple([each for shard in sorted(self._held.places) for each in self._copies(shard, refused)[1:]])
 
     def copies(self, shard: ShardId) -> list[SurvivingReplica]:
         """Describe this node's copies of one shard, best first. Raises StaleConfiguration while one is about to be opened."""
@@ -84,13 +84,17 @@ class Survivors:
 
     def salvages(self) -> dict[ShardId, Salvage]:
         """Return the best stopped copy of each shard, if it can be revived. A running replica may be better."""
-        best = {
-            shard: self._aside.salvage(shard)
-            if shard in self._replicas or self.prefers_aside(shard)
-            else self._lost_logs.salvage(shard)
-            for shard in self._held.records
-        }
+        best = {shard: self._salvage(shard, self._stopped_place(shard)) for shard in self._held.records}
         return {shard: each for shard, each in best.items() if isinstance(each, Salvage)}
+
+    def _stopped_place(self, shard: ShardId) -> ShardId:
+        """Return the storage ID of the best copy of a shard that is not running."""
+        ranked = self._ranked(shard) if shard in self._held.places else []
+        places = [place for place, _ in ranked if place != shard or shard not in self._replicas]
+        return places[0] if places else shard
+
+    def _salvage(self, shard: ShardId, place: ShardId) -> Salvage | Unsalvageable | None:
+        return self._lost_logs.salvage(shard) if place == shard else self._aside.salvage(place)
 
     def _readable_refusals(self) -> list[RefusedHeal]:
         with suppress(StorageDamaged):  # a corrupt note must not exclude the last copy from a recovery
@@ -108,25 +112,24 @@ class Survivors:
                 for each in sources.losing(copy):
                     what = "entries" if copy.exceeds(each) else "history rows"
                     has = f"{self._node} has {what} of shard {shard} up to {replica.extent.index}"
-                    keeps = f"the plan would erase them and continue shard {each.shard} from entry {each.extent.index}"
+                    keeps = f"the plan would abandon them and continue shard {each.shard} from entry {each.extent.index}"
                     raise StaleConfiguration(f"{has}: {keeps}", index=replica.extent.index)
 
     def _widest_end(self, record: Held) -> int:
-        aside = self._held.aside.get(record.shard.shard)
-        return max(record.shard.end, 0 if aside is None else aside.reserve.shard.end)
+        places = self._held.places.get(record.shard.shard, ())
+        return max([record.shard.end, *[self._held.aside[place].reserve.shard.end for place in places]])
 
     def read_stopped(self, shard: ShardId, extent: Extent, after: bytes) -> tuple[Salvage, list[tuple[bytes, bytes]]]:
         """Return the stopped copy of a shard that ends at `extent`, and its next records after the name `after`.
 
         Raises StaleConfiguration if that copy is gone or turns out to be corrupt.
         """
-        aside = self._set_aside(shard)
-        is_aside = aside is not None and aside.extent == extent and not aside.is_corrupt
-        found = aside if is_aside else self._in_place(shard)
-        if found is None or not found.stopped or found.extent != extent:
-            raise StaleConfiguration(f"{self._node} no longer has a reserve of shard {shard} up to entry {extent.index}")
+        found = [(each.end, place) for place, each in self._ranked(shard) if each.stopped and each.extent == extent]
+        intact = [pair for pair in found if isinstance(self._salvage(shard, pair[1]), Salvage)]
+        if not found:
+            raise StaleConfiguration(f"{self._node} no longer has a retired copy of shard {shard} up to entry {extent.index}")
         try:
-            return self._read_salvage(shard, after, is_aside=is_aside)
+            return self._read_salvage(shard, max(intact or found)[1], after)
         except (NoReplica, StorageDamaged) as error:
             raise StaleConfiguration(error.message) from error
 
@@ -137,8 +140,8 @@ class Survivors:
         which case later surveys report the corruption.
         """
         replica = self._replicas.get(shard)
-        if replica is None or self.prefers_aside(shard):
-            _, pieces = self._read_salvage(shard, after, is_aside=self.prefers_aside(shard))
+        if (place := self.preferred_place(shard)) is not None or replica is None:
+            _, pieces = self._read_salvage(shard, place or shard, after)
             return pieces[-1][0] if pieces else b""
         try:
             if not after:
@@ -154,48 +157,35 @@ class Survivors:
             self._replica_changed(replica, now_ms)
             raise
 
-    def _read_salvage(self, shard: ShardId, after: bytes, *, is_aside: bool) -> tuple[Salvage, list[tuple[bytes, bytes]]]:
+    def _read_salvage(self, shard: ShardId, place: ShardId, after: bytes) -> tuple[Salvage, list[tuple[bytes, bytes]]]:
         """Return a stopped copy and its next records. Its entries were already read. Raises NoReplica and StorageDamaged."""
-        salvage = self._aside.salvage(shard) if is_aside else self._lost_logs.salvage(shard)
+        salvage = self._salvage(shard, place)
         if not isinstance(salvage, Salvage):
             raise NoReplica(f"node {self._node} has no usable replica of shard {shard}")
         try:
             return salvage, salvage.records.scan_all(salvage.records.generation, after, READ_BYTES)
         except StorageDamaged as error:
-            if is_aside:
-                self._aside.found_unreadable(shard, error.message)
+            if place != shard:
+                self._aside.found_unreadable(place, error.message)
             else:
                 self._lost_logs.found_unreadable(shard, salvage, error.message)
             raise
 
-    def prefers_aside(self, shard: ShardId) -> bool:
-        """Return whether a reserve that is set aside is this node's best copy of a shard. Raises what `_in_place` raises."""
-        aside = self._set_aside(shard)
-        if aside is None:
-            return False
-        successor = self._in_place(shard)
-        return successor is None or (not aside.is_corrupt and (successor.is_corrupt or aside.newness > successor.newness))
-
-    def best_lacks_history(self, shard: ShardId) -> bool:
-        """Return whether the lesser of two copies is usable, and has command history that the best one is missing."""
-        copies = self.copies(shard)
-        if len(copies) <= 1 or copies[1].is_corrupt:
-            return False
-        best, other = copies
-        (after, last), (own_after, own_last) = best.history_gap, other.history_gap
-        last = min(last, max(other.applied, other.saved))
-        return after < last and (after < own_after or own_last < last)
+    def preferred_place(self, shard: ShardId) -> ShardId | None:
+        """Return the storage ID of this node's best copy of a shard, if that copy is aside. Raises what `_in_place` raises."""
+        ranked = self._ranked(shard) if shard in self._held.places else []
+        return ranked[0][0] if ranked and ranked[0][0] != shard else None
 
     def _copies(self, shard: ShardId, refused: list[RefusedHeal]) -> list[SurvivingReplica]:
         """Return this node's copies of a shard, best first. Raises StaleConfiguration while one is about to be opened."""
-        found = [(self._in_place(shard), False), (self._set_aside(shard), True)]
-        ordered = reversed(found) if self.prefers_aside(shard) else found
-        return [self._detailed(each, refused, is_aside=is_aside) for each, is_aside in ordered if each is not None]
+        return [self._detailed(each, place, refused) for place, each in self._ranked(shard)]
 
-    def _set_aside(self, shard: ShardId) -> SurvivingReplica | None:
-        salvage = self._aside.salvage(shard)
-        found = None if salvage is None else _salvaged(self._held.aside[shard].reserve, salvage)
-        return found if found is not None and found.extent.index else None
+    def _ranked(self, shard: ShardId) -> list[tuple[ShardId, SurvivingReplica]]:
+        """Return this node's copies of a shard with their storage IDs, best first. A tie goes to the copy in place."""
+        aside = [(at, _salvaged(self._held.aside[at].reserve, self._aside.salvage(at))) for at in self._aside.places_of(shard)]
+        in_place = self._in_place(shard)
+        found = ([] if in_place is None else [(shard, in_place)]) + [pair for pair in aside if pair[1].extent.index]
+        return sorted(found, key=lambda pair: () if pair[1].is_corrupt else pair[1].newness, reverse=True)
 
     def _in_place(self, shard: ShardId) -> SurvivingReplica | None:
         record, replica = self._held.records.get(shard), self._replicas.get(shard)
@@ -223,15 +213,15 @@ class Survivors:
             if (leaving := each.stored.leaving) is not None and each.raft.configuration.voters == (each.replica,)
         )
 
-    def _detailed(self, found: SurvivingReplica, refused: list[RefusedHeal], *, is_aside: bool) -> SurvivingReplica:
+    def _detailed(self, found: SurvivingReplica, place: ShardId, refused: list[RefusedHeal]) -> SurvivingReplica:
         replica = self._replicas.get(found.shard)
-        if replica is not None and not is_aside:
+        if replica is not None and place == found.shard:
             outvoted = *self._outvoted(replica.shard, replica.cache.stored, refused), *_overruled_commands(replica)
             return dataclasses.replace(found, splits=tuple(unapplied_splits(replica)), outvoted=outvoted)
-        salvage = self._aside.salvage(found.shard) if is_aside else self._lost_logs.salvage(found.shard)
+        salvage = self._salvage(found.shard, place)
         if not isinstance(salvage, Salvage):
             return found
-        record = self._held.aside[found.shard].reserve if is_aside else self._held.records[found.shard]
+        record = self._held.records[place] if place == found.shard else self._held.aside[place].reserve
         shard, read = record.shard, partial(salvage.records.get, salvage.records.generation)
         lineage = salvage.configuration.lineage
         splits = tuple([logged_split(entry, index, lineage) for entry, index in salvage.splits if entry.split.at > shard.start])
@@ -270,10 +260,10 @@ def surviving(replica: ShardReplica) -> SurvivingReplica:
 
 
 def _salvaged(record: Held, salvage: Salvage | Unsalvageable) -> SurvivingReplica:
-    """Describe a replica whose log is lost, or a reserve, as it would be after a recovery revives it."""
+    """Describe a replica whose log is lost, or a retired copy, as it would be after a recovery revives it."""
     shard = record.shard
     if isinstance(salvage, Salvage):
-        term = max(salvage.term, record.term)  # a reserve's term reveals the recovery that removed it
+        term = max(salvage.term, record.term)  # a retired copy's term reveals the recovery that removed it
         found = _configured(shard.shard, salvage.configuration, term, salvage.last_term, salvage.last_index)
         found = dataclasses.replace(
             found, commit_index=salvage.applied, applied=salvage.applied, damaged_through=salvage.damaged_through

@@ -6,5 +6,6 @@
 | `sender.py` | sends snapshots and history |
 | `receiver.py` | receives, resumes and installs snapshots |
 | `history.py` | fetches the history that a snapshot does not include |
+| `retired_history.py` | transfers the history that only a retired copy has |
 | `rate_limit.py` | a token bucket and an adaptive retransmission timeout |
 """

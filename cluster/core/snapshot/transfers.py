@@ -69,11 +69,12 @@ class Transfers:
     """Manages all snapshot and history transfers of one node, in both directions.
 
     responds: see `SnapshotSender`.
+    bucket: the rate limit for everything that this node sends in bulk.
     """
 
     def __init__(self, config: TransferConfig, responds: Callable[[NodeId], bool], now_ms: float) -> None:
-        self._bucket = TokenBucket(config.bytes_per_second, config.chunk_bytes, now_ms)
-        self._sending = SnapshotSender(self._bucket, config.patience_ms, config.chunk_bytes, responds)
+        self.bucket = TokenBucket(config.bytes_per_second, config.chunk_bytes, now_ms)
+        self._sending = SnapshotSender(self.bucket, config.patience_ms, config.chunk_bytes, responds)
         self._receiving = SnapshotReceiver(config.patience_ms)
         self._history = HistoryPuller(config.patience_ms, config.history_ms)
 
@@ -85,7 +86,7 @@ class Transfers:
     @property
     def sent_bytes(self) -> int:
         """The total bytes of snapshots and history that this node has sent."""
-        return self._bucket.charged
+        return self.bucket.charged
 
     def guard_narrowing(self, may_narrow: MayNarrow) -> None:
         """Set the check that a snapshot must pass if it is narrower than the replica that it replaces."""

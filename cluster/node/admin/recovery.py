@@ -186,8 +186,7 @@ async def install_archived(context: AdminContext, request: Row) -> Row:
     if request["first"]:
         await _restart_failed(context, order.shard)
         await _revive(context, order.shard, order.vacated)  # the old state is kept until the base is complete
-        await _preserve(context, order, order.end)
-        await _set_aside_corrupt(context, order)
+        await _make_way_for_base(context, order)
         try:
             core.archived_replicas.begin(order, continuation, context.monotonic_ms())
         finally:
@@ -237,32 +236,27 @@ async def _restart_failed(context: AdminContext, shard: ShardId) -> None:
 
 
 async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, ...]) -> None:
-    """Reopen a replica that has lost its log or is kept as a reserve. Raises QuorumStands."""
+    """Reopen a replica that has lost its log or is retired. Raises QuorumStands."""
     recovery = context.core.recovery
-    recovery.put_back(shard, vacated, context.monotonic_ms())
-    if recovery.is_putting_back(shard):
-        await make_durable(context)
-        await wait_until(lambda: not recovery.is_putting_back(shard))
+    while recovery.prepare_source(shard, vacated, context.monotonic_ms()):
+        await _wait_for_move(context, shard)
     if recovery.revive(shard, vacated, context.monotonic_ms()):
         await make_durable(context)
         await wait_until(lambda: recovery.is_settled)
 
 
-async def _preserve(context: AdminContext, order: ShardRecovery, end: int) -> None:
-    """Keep a reserve of the replica if the order deletes its hashes from `end` onward. Raises QuorumStands."""
-    recovery = context.core.recovery
-    recovery.preserve(order, end, context.monotonic_ms())
-    if not recovery.is_settled:
-        await make_durable(context)
-        await wait_until(lambda: recovery.is_settled)
+async def _make_way_for_base(context: AdminContext, order: ShardRecovery) -> None:
+    """Keep whatever is under a shard's keys as a retired copy. Raises QuorumStands."""
+    context.core.recovery.preserve(order, context.monotonic_ms())
+    context.core.archived_replicas.make_way(order)
+    await _wait_for_move(context, order.shard)
 
 
-async def _set_aside_corrupt(context: AdminContext, order: ShardRecovery) -> None:
+async def _wait_for_move(context: AdminContext, shard: ShardId) -> None:
     recovery = context.core.recovery
-    recovery.set_aside_corrupt(order)
-    if recovery.is_moving(order.shard):
-        await make_durable(context)
-        await wait_until(lambda: not recovery.is_moving(order.shard))
+    await make_durable(context)
+    await wait_until(lambda: not recovery.is_moving(shard) and recovery.is_settled)
+    await make_durable(context)  # the next step reads the result from the storage engine
 
 
 def _own_recovery(context: AdminContext, request: Row) -> ShardRecovery:
@@ -285,8 +279,6 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
     core, recovery = context.core, _own_recovery(context, request)
     await _revive(context, recovery.shard, recovery.vacated)
     await wait_until(lambda: not core.recovery.is_erasing(recovery.shard))
-    if deleted := core.recovery.dropped_by(recovery):
-        await _preserve(context, recovery, min(deleted))
     core.recovery.recover(recovery, context.monotonic_ms())
     context.loop.wake()
 

@@ -127,7 +127,7 @@ def build_network(
     )
     stall_heartbeats = StallHeartbeater(transport, monotonic_ms, config.election_timeout_ms, core.liveness.standstill_ms_max)
     disk = DiskSpace(node, engine.room, config.disk_free_bytes_min, engine.reclaim, engine.scrub)
-    core.purger.scrub = engine.scrub_later
+    core.purger.scrub = core.copies_aside.scrub = engine.scrub_later
     loop = NodeLoop(
         core,
         engine,

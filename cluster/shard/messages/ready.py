@@ -13,6 +13,7 @@ from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
 from cluster.raft.messages import Message
 from cluster.session.operations import Delta, Operation, Reply
 from cluster.shard.archived import Archived
+from cluster.shard.messages.copies import CopyQuery, CopyReply, RetiredHistoryChunk, RetiredHistoryPull
 from cluster.shard.messages.divergence import AppliedItem, DivergenceItem, HealedItem
 from cluster.shard.messages.files import FileItem, PartReply
 from cluster.shard.messages.halts import AbortQuery, AbortReply, HaltQuery, HaltReply
@@ -112,27 +113,6 @@ class InquiryItem(Struct, frozen=True, array_like=True, tag=16):
 
     shard: ShardId
     replica: ReplicaId
-
-
-class CopyQuery(Struct, frozen=True, array_like=True, tag=84):
-    """A query in which a node with a reserve asks a voter whether its copy of the shard is complete.
-
-    end: the end of the shard's hash range, according to the sender's shard map.
-    """
-
-    shard: ShardId
-    replica: ReplicaId
-    end: int
-
-
-class CopyReply(Struct, frozen=True, array_like=True, tag=85):
-    """The response to a `CopyQuery`. A replica sends none while it is damaged or still expects data.
-
-    has_history: whether it has the whole command history. If not, it has asked its peers for the rest in vain.
-    """
-
-    query: CopyQuery
-    has_history: bool
 
 
 class LossItem(Struct, frozen=True, array_like=True, tag=22):
@@ -407,8 +387,19 @@ CodeItem = CompileRequest | CompiledItem
 ReachItem = ReachRequest | ReachReply
 HaltItem = HaltQuery | HaltReply | AbortQuery | AbortReply
 NodeItem = CodeItem | PlacementItem | ReachItem | ArchivedItem | FileItem | HaltItem
-RaftLaneItem = RaftItem | AppliedItem | HealedItem | LogShortItem | StreamItem | MemberItem | PullItem | NodeItem
-BulkLaneItem = BundleRequest | BundleReply | MetadataRequest | MetadataReply | TransferItem | DivergenceItem | PartReply
+RaftLaneItem = (
+    RaftItem | AppliedItem | HealedItem | LogShortItem | StreamItem | MemberItem | PullItem | NodeItem | RetiredHistoryPull
+)
+BulkLaneItem = (
+    BundleRequest
+    | BundleReply
+    | MetadataRequest
+    | MetadataReply
+    | TransferItem
+    | DivergenceItem
+    | PartReply
+    | RetiredHistoryChunk
+)
 
 
 class ReadyBuilder(Struct):

@@ -31,7 +31,7 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.erased_history import erase_ahead, erased_through, erases, is_erasure
 from cluster.shard.persistence.last_rows import as_first
 from cluster.shard.persistence.old_history import OldHistory
-from cluster.shard.persistence.split_data import NO_HEIR, HeirOf, SplitChild, SplitLeftovers, SplitStaging
+from cluster.shard.persistence.split_data import NO_HEIR, MayDelete, SplitChild, SplitLeftovers, SplitStaging
 from cluster.shardmap.hashing import Interval, key_hash
 from cluster.shardmap.map import Split
 from cluster.storage import keys
@@ -158,10 +158,8 @@ class StoredShard:
 
     @property
     def clears(self) -> bool:
-        """Whether the next split must wait for the cleanup of the last one. It takes over a cleanup that is waiting for another
-        shard.
-        """
-        return self.leaving is not None and not self.leaving.waits
+        """Whether the cleanup of the last split is unfinished. The next split must wait for it."""
+        return self.leaving is not None
 
     @property
     def newest_entry(self) -> LogIndex:
@@ -249,10 +247,10 @@ class StoredShard:
         if self.lacking is not None:
             self.leaving.gaps_through = self.lacking.last
 
-    def clear_away(self, batch: Batch, heir_of: HeirOf) -> None:
+    def clear_away(self, batch: Batch, may_delete: MayDelete) -> None:
         """Clean up the next slice of the data that a split has moved. Raises StorageDamaged."""
         assert self.leaving is not None, "a split has left data to clean up"
-        if self.leaving.step(self._cache.generation, self._cache.interval, batch, heir_of):
+        if self.leaving.step(self._cache.generation, self._cache.interval, batch, may_delete):
             self.leaving = None
             self._records.interval = None
 
@@ -317,34 +315,8 @@ class StoredShard:
         return self._records.scan_all(generation, after, bytes_max)
 
     def read_history(self, lacking: Lacking, bytes_max: int) -> tuple[list[Piece], bytes, int]:
-        """Return the next rows that a peer is missing, the last name that was read, and the number of bytes read.
-
-        An empty name means that no rows follow. Raises StorageDamaged. Three kinds of rows outside the requested range are
-        included:
-
-        - A later row at which a history was truncated, which shows that the requested rows and all earlier ones are deleted.
-        - The row just before a document's requested rows, which the peer is missing if it was offline when the row was restored
-          from the archive.
-        - Every erasure, which may have existed only in the archive when the peer requested its entry.
-        """
-        looked_at = self._history.scan_all(lacking.after, bytes_max)
-        rows: list[Piece] = []
-        before: Piece | None = None
-        for piece in looked_at:
-            row = _row_of(piece[1])
-            index = row_index(row)
-            if index <= lacking.first and not is_erasure(row):
-                before = piece
-                continue
-            if before is not None and keys.history_document_of(before[0]) == keys.history_document_of(piece[0]):
-                rows.append(before)
-            before = None
-            if index <= lacking.last or is_cut(row):
-                rows.append(piece)
-        if before is not None:
-            rows.append(before)  # the rows that follow it are in the next chunk
-        read_bytes = sum(len(name) + len(body) for name, body in looked_at)
-        return rows, looked_at[-1][0] if looked_at else b"", read_bytes
+        """See `read_history`."""
+        return read_history(self._history, lacking, bytes_max)
 
     def read_intact_history(self, lacking: Lacking, bytes_max: int) -> tuple[list[Piece], bytes, int]:
         """Like `read_history`, but skip corrupt rows. Raises StorageDamaged if the storage engine cannot read a block."""
@@ -566,6 +538,37 @@ class StoredShard:
             return None if body is None else msgspec.msgpack.decode(body, type=Lacking)
         except (StorageDamaged, msgspec.DecodeError):
             return Lacking(LogIndex(0), self._log.snapshot.index, b"")
+
+
+def read_history(history: HistoryStore, lacking: Lacking, bytes_max: int) -> tuple[list[Piece], bytes, int]:
+    """Return the next rows that a peer is missing, the last name that was read, and the number of bytes read.
+
+    An empty name means that no rows follow. Raises StorageDamaged. Three kinds of rows outside the requested range are
+    included:
+
+    - A later row at which a history was truncated, which shows that the requested rows and all earlier ones are deleted.
+    - The row just before a document's requested rows, which the peer is missing if it was offline when the row was restored
+      from the archive.
+    - Every erasure, which may have existed only in the archive when the peer requested its entry.
+    """
+    looked_at = history.scan_all(lacking.after, bytes_max)
+    rows: list[Piece] = []
+    before: Piece | None = None
+    for piece in looked_at:
+        row = _row_of(piece[1])
+        index = row_index(row)
+        if index <= lacking.first and not is_erasure(row):
+            before = piece
+            continue
+        if before is not None and keys.history_document_of(before[0]) == keys.history_document_of(piece[0]):
+            rows.append(before)
+        before = None
+        if index <= lacking.last or is_cut(row):
+            rows.append(piece)
+    if before is not None:
+        rows.append(before)  # the rows that follow it are in the next chunk
+    read_bytes = sum(len(name) + len(body) for name, body in looked_at)
+    return rows, looked_at[-1][0] if looked_at else b"", read_bytes
 
 
 def found_stored(

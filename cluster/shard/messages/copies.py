@@ -1,0 +1,82 @@
+"""The messages with which a node learns whether others have the data of its retired copies, and sends them its history."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from cluster.ids import LogIndex, ReplicaId, ShardId, Term
+
+
+class Label(Struct, frozen=True, array_like=True):
+    """A fixed description of what a copy holds of one hash range.
+
+    start, end: the range. Both are 0 for the system shard.
+    log_start: the first hash of the shard from whose log the data came.
+    line, index: the timeline and the last entry of that log that can affect the range.
+    term: the term of that entry. 0 if it is unknown, in which case the entry counts as committed.
+    history_through: the copy has the command history of all entries up to this one, except for `history_gap`.
+    history_gap: the entries whose history it is missing: those after the first index, up to and including the second.
+    is_intact: whether it is free of corrupt and diverged documents.
+    """
+
+    start: int
+    end: int
+    log_start: int
+    line: int
+    index: LogIndex
+    term: Term
+    history_through: LogIndex
+    history_gap: tuple[int, int]
+    is_intact: bool
+
+
+class CopyQuery(Struct, frozen=True, array_like=True, tag=84):
+    """A query to a voter about its copy of a shard.
+
+    end: the end of the shard's hash range, according to the sender's shard map.
+    label: the data that the sender would like to destroy. Release 0.4 neither sends nor reads it.
+    """
+
+    shard: ShardId
+    replica: ReplicaId
+    end: int
+    label: Label | None = None
+
+
+class CopyReply(Struct, frozen=True, array_like=True, tag=85):
+    """The response to a `CopyQuery`. A replica sends none while it is damaged or still expects data.
+
+    has_history: whether it has the whole command history. If not, it has asked its peers for the rest in vain.
+    covers: whether it has everything that the query's label describes.
+    """
+
+    query: CopyQuery
+    has_history: bool
+    covers: bool = False
+
+
+class RetiredHistoryPull(Struct, frozen=True, array_like=True, tag=86):
+    """A replica's request for the history rows of the entries in (first, last] from the retired copy that has `label`.
+
+    It only ever responds to a query with a label, so no node of release 0.4 receives it.
+
+    after: the stored name after which the rows start.
+    """
+
+    shard: ShardId
+    label: Label
+    first: LogIndex
+    last: LogIndex
+    after: bytes
+
+
+class RetiredHistoryChunk(Struct, frozen=True, array_like=True, tag=87):
+    """The response to a `RetiredHistoryPull`.
+
+    through: the last name that the sender has read, or empty if no rows follow.
+    """
+
+    shard: ShardId
+    pull: RetiredHistoryPull
+    rows: list[tuple[bytes, bytes]]
+    through: bytes
