@@ -121,6 +121,14 @@ _SINCE_4 = {
     "Recover.version": "0.4.0: likewise",
     "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
 }
+_SINCE_5 = {
+    "Held.labels": "0.5.0: older releases ignore it or drop it; it is then read from the copy's data again",
+    "Held.healthy_ms": "0.5.0: older releases ignore it or drop it; the copy's time until expiry then starts again",
+    "Aside.place": "0.5.0: 0.4.0 ignores it, and sees only the copies that are in the place that it knows",
+    "CopyQuery.label": "0.5.0: 0.4.0 ignores it, and responds about its replica as a whole",
+    "CopyReply.covers": "0.5.0: false from 0.4.0, which counts as a witness only if all voters respond",
+    "RetiredHistory*": "0.5.0: a pull responds only to a query with a label, and a chunk only to a pull",
+}
 ADDED: Mapping[str, Mapping[str, str]] = {
     "0.1.0": {
         "ClusterMetadata.access": (
@@ -195,9 +203,11 @@ ADDED: Mapping[str, Mapping[str, str]] = {
         "answer *": "0.1.0 sent the same fields, as messages of admin.proto",
         **_SINCE_3,
         **_SINCE_4,
+        **_SINCE_5,
     },
-    "0.2.0": {**_SINCE_3, **_SINCE_4},
-    "0.3.0": _SINCE_4,
+    "0.2.0": {**_SINCE_3, **_SINCE_4, **_SINCE_5},
+    "0.3.0": {**_SINCE_4, **_SINCE_5},
+    "0.4.0": _SINCE_5,
 }
 """What a release does not know: the release that it needs, and how the old one does without. Names: `Type.field`, which must be
 the last one of an array; `Type`, as a member of a union; `Enum.MEMBER`; the name of a format. `*` stands for any text."""
