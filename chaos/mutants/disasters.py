@@ -17,15 +17,14 @@ from cluster.core.archiving.lost_code import LostCode
 from cluster.core.deploy import metadata
 from cluster.core.deploy.bundles import BundleFetch
 from cluster.core.node_core import NodeCore
-from cluster.core.replicas import aborts, halts, held, lifecycle, quorum_recovery, reserves
+from cluster.core.replicas import aborts, halts, held, lifecycle, quorum_recovery
 from cluster.core.replicas.archived_replicas import ArchivedReplicas
-from cluster.core.replicas.aside import ReservesAside
+from cluster.core.replicas.aside import CopiesAside
+from cluster.core.replicas.custody import Custody
 from cluster.core.replicas.failures import ReplicaFailures
 from cluster.core.replicas.lifecycle import ReplicaLifecycle, Vacancy
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.narrowing import Narrowing
-from cluster.core.replicas.reserves import Reserves
-from cluster.core.replicas.second_copies import SecondCopies
 from cluster.core.replicas.survivors import Survivors
 from cluster.core.snapshot.history import HistoryPuller
 from cluster.documents.deploy.version_check import fields_dropped
@@ -200,6 +199,16 @@ def later_lines_not_ended(patch: Patch) -> None:
     original = patch.set(quorum_recovery.QuorumRecovery, "bar", bar)
 
 
+def _destroy_when_retired(patch: Patch) -> None:
+    """Otherwise a wrong removal only retires the replica, and nothing is lost."""
+
+    def retire(custody: Custody, shard: ShardId, term: Term, why: str) -> None:
+        before(custody, shard, term, why)
+        custody._aside.destroy(shard)
+
+    before = patch.set(Custody, "retire", retire)
+
+
 @mutant("a loaded replica tells the survivors that they were removed", _in("survivor-beside-loaded-base"), checker="losses")
 def loaded_replica_removes_peers(patch: Patch) -> None:
     def removal_of(teller: ShardReplica, replica: Any, node: NodeId) -> Any:
@@ -209,7 +218,7 @@ def loaded_replica_removes_peers(patch: Patch) -> None:
         return original(teller, replica, node)
 
     original = patch.set(lifecycle, "removal_of", removal_of)
-    any_notice_erases(patch)
+    _destroy_when_retired(patch)
 
 
 @mutant("a parent's later timeline hides a grandchild's copy", _in("grandchild-behind-recovered-parent"), checker="losses")
@@ -260,19 +269,9 @@ def earlier_fence_trusted(patch: Patch) -> None:
     before = patch.set(metadata, "missed_recovery", missed_recovery)
 
 
-@mutant("any notice of its removal erases a replica", _in("replaced-voter-meets-lone-voter"), checker="losses")
-def any_notice_erases(patch: Patch) -> None:
-    patch.set(lifecycle, "is_vouched_for", lambda *_: True)
-
-
-@mutant("a reserve is released once its own shard has two copies", _in("replaced-parent-of-lost-child"), checker="losses")
-def lost_child_overlooked(patch: Patch) -> None:
-    patch.set(Reserves, "_heirs", lambda reserves, was: [reserves._router.map.shard(was.shard)])
-
-
 @mutant("a snapshot deletes a split-off range without a reserve", _in("snapshot-over-lost-child"), checker="losses")
 def snapshot_narrows_freely(patch: Patch) -> None:
-    patch.set(Narrowing, "may_narrow", lambda *_: True)
+    patch.set(Narrowing, "may_drop", lambda *_: True)
 
 
 @mutant("a learner deletes a split-off range without a reserve", _in("learner-splits-off-lost-child"), checker="losses")
@@ -280,21 +279,16 @@ def learner_narrows_freely(patch: Patch) -> None:
     snapshot_narrows_freely(patch)
 
 
-@mutant("a reserve is released before the recovery is known", _in("unknown-node-without-metadata"), checker="losses")
-def reserve_released_without_record(patch: Patch) -> None:
-    patch.set(Reserves, "_is_mapped", lambda *_: True)
-
-
 @mutant("a loaded replica obeys a notice of its removal", _in("loaded-base-meets-corrupt-voter"), checker="losses")
 def loaded_replica_removed(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "is_source", lambda *_: False)
-    any_notice_erases(patch)
+    _destroy_when_retired(patch)
 
 
 @mutant("a revived reserve obeys a notice of its removal", _in("revived-reserve-awaits-base"), checker="losses")
 def revived_replica_removed(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "is_source", quorum_recovery.QuorumRecovery.is_loaded)
-    any_notice_erases(patch)
+    _destroy_when_retired(patch)
 
 
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
@@ -490,40 +484,18 @@ def copy_in_parent_overlooked(patch: Patch) -> None:
 
 @mutant("a recovery erases the other survivors at once", _in("source-lost-after-recovery"), checker="losses")
 def other_survivors_erased(patch: Patch) -> None:
-    patch.set(Reserves, "keep", lambda *_, **__: False)
+    _destroy_when_retired(patch)
 
 
 @mutant("a node erases its reserve when it is invited to the shard", _in("source-lost-during-rebuild"), checker="losses")
 def reserve_erased_at_invitation(patch: Patch) -> None:
-    patch.set(ReservesAside, "set_aside", lambda aside, shard, lost=None: aside._held.erase_reserve(shard))
-
-
-@mutant("a recovery erases a halted survivor at once", _in("source-lost-beside-halted"), checker="losses")
-def halted_survivor_erased(patch: Patch) -> None:
-    def keep(reserves: Reserves, shard: ShardId, term: Term, **how: bool) -> Any:
-        replica = reserves._replicas.get(shard)
-        return not (replica is not None and replica.health.halted) and before(reserves, shard, term, **how)
-
-    before = patch.set(Reserves, "keep", keep)
+    patch.set(CopiesAside, "set_aside", lambda aside, record, **_: aside.destroy(record.shard.shard))
 
 
 @mutant("a recovery erases a learner without a configuration at once", _in("source-lost-beside-learner"), checker="losses")
 def unconfigured_learner_erased(patch: Patch) -> None:
-    def keep(reserves: Reserves, shard: ShardId, term: Term, **how: bool) -> Any:
-        replica = reserves._replicas.get(shard)
-        return (replica is None or bool(replica.raft.configuration.voters)) and before(reserves, shard, term, **how)
-
-    before = patch.set(Reserves, "keep", keep)
-
-
-@mutant("a recovery erases a child beside its parent at once", _in("child-beside-halted-parent"), checker="losses")
-def child_beside_parent_erased(patch: Patch) -> None:
-    def keep(reserves: Reserves, shard: ShardId, term: Term, **how: bool) -> Any:
-        return not reserves._held.split_will_create(reserves._held.records[shard].shard) and before(
-            reserves, shard, term, **how
-        )
-
-    before = patch.set(Reserves, "keep", keep)
+    for module in (held, lifecycle):
+        patch.set(module, "is_empty", lambda replica: not replica.raft.configuration.voters)
 
 
 @mutant("a later round replaces the confirmed source with a base", _in("base-after-confirmation"), checker="losses")
@@ -534,12 +506,6 @@ def unconfirmed_base_loaded(patch: Patch) -> None:
 @mutant("a stopped replica is not compared with the archive", _in("foreign-archive-lost-log"), checker="losses")
 def evidence_of_stopped_replica_ignored(patch: Patch) -> None:
     patch.set(Survivors, "salvages", lambda survivors: {})
-
-
-@mutant("a recovery erases a survivor with a lost log at once", _in("source-lost-beside-lost-log"), checker="losses")
-def survivor_with_lost_log_erased(patch: Patch) -> None:
-    keep = Reserves.keep
-    patch.set(Reserves, "keep", lambda own, shard, term, **how: shard in own._replicas and keep(own, shard, term, **how))
 
 
 @mutant("a recovery overlooks the reserves of a shard that has its quorum", _in("reserve-not-invited"), checker="losses")
@@ -564,11 +530,6 @@ def history_of_parent_ignored(patch: Patch) -> None:
     patch.set(StoredCopy, "has_history_for", lambda copy, source: copy.replica.shard == source.shard and has(copy, source))
 
 
-@mutant("a reserve is erased once the map shows two voters", _in("remote-voter-without-history"), checker="losses")
-def second_voter_trusted(patch: Patch) -> None:
-    patch.set(SecondCopies, "is_confirmed", lambda *arguments: True)
-
-
 @mutant("a history with a gap is not copied", _in("move-after-history-gap"), checker="losses")
 def partial_history_refused(patch: Patch) -> None:
     patch.set(HistoryPuller, "_on_offer", lambda puller, search, offered, now_ms, turn: puller._refused(search, now_ms))
@@ -576,7 +537,7 @@ def partial_history_refused(patch: Patch) -> None:
 
 @mutant("a recovery interrupts a history handover", _in("recovery-during-handover"), checker="losses")
 def handover_interrupted(patch: Patch) -> None:
-    patch.set(Reserves, "is_in_handover", lambda reserves, shard: False)
+    patch.set(held.HeldReplicas, "is_in_handover", lambda replicas, shard: False)
 
 
 @mutant("a base deletes history that a child has yet to inherit", _in("base-during-handover"), checker="losses")
@@ -599,40 +560,6 @@ def base_dropped(patch: Patch) -> None:
 def ceded_range_in_new_line(patch: Patch) -> None:
     for module in (recovery_ranges, recovery_timelines, surveys):
         patch.set(module, "line_at", lambda at, line, splits: line)
-
-
-@mutant("a cession of an earlier recovery deletes the last copy", _in("cession-of-last-copy"), checker="losses")
-def earlier_cession_overlooked(patch: Patch) -> None:
-    patch.set(quorum_recovery, "unapplied_splits", lambda replica: ())
-    patch.set(Reserves, "_is_local", Reserves._has_second_voter)  # otherwise the first recovery keeps a reserve
-
-
-@mutant("a plan does not name a reserve that an invitation erases", _in("second-reserve-damaged"), checker="losses")
-def second_reserve_unnamed(patch: Patch) -> None:
-    patch.set(recovery_omissions, "forfeiting_second", lambda order, node, worse: order)
-
-
-@mutant("a plan names a second reserve only for known corruption", _in("second-reserve-damaged-later"), checker="losses")
-def second_reserve_trusted(patch: Patch) -> None:
-    def forfeiting(order: ShardRecovery, node: NodeId, worse: SurvivingReplica) -> Any:
-        return before(order, node, worse) if worse.is_corrupt else order
-
-    before = patch.set(recovery_omissions, "forfeiting_second", forfeiting)
-
-
-@mutant("a survivor keeps no reserve of a range whose shard has two voters", _in("cession-after-resuming"), checker="losses")
-def voters_of_child_trusted(patch: Patch) -> None:
-    patch.set(Reserves, "_is_local", Reserves._has_second_voter)
-
-
-@mutant("a survivor deletes ceded history that has only one other copy", _in("cession-of-last-history"), checker="losses")
-def ceded_history_erased(patch: Patch) -> None:
-    patch.set(Reserves, "_is_local", Reserves._has_second_voter)
-
-
-@mutant("a corrupt reserve is erased before a base is loaded", _in("base-over-corrupt-reserve"), checker="losses")
-def corrupt_reserve_erased_early(patch: Patch) -> None:
-    patch.set(quorum_recovery.QuorumRecovery, "set_aside_corrupt", lambda recovery, order: None)
 
 
 @mutant("a base is cut to the range of the replica that it replaces", _in("base-over-empty-parent"), checker="losses")
@@ -667,30 +594,10 @@ def reserve_blocks_split(patch: Patch) -> None:
 
 @mutant("a split writes over a child that has lost its log", _in("split-over-lost-child"), checker="losses")
 def lost_child_overwritten(patch: Patch) -> None:
-    patch.set(ReplicaLifecycle, "_vacate_lost", lambda lifecycle, shard: Vacancy.FREE)
+    def vacate(lifecycle: ReplicaLifecycle, shard: ShardId) -> Any:
+        return Vacancy.FREE if shard in lifecycle._held.lost else before(lifecycle, shard)
 
-
-@mutant("a split discards the last intact copy of its child", _in("split-over-corrupt-copies"), checker="losses")
-def parent_not_reserved(patch: Patch) -> None:
-    patch.set(Reserves, "delays_split", lambda reserves, parent, staging: False)
-
-
-@mutant("a child that is created again displaces its corrupt reserve", _in("rejoin-after-repeated-split"), checker="losses")
-def corrupt_reserve_displaced(patch: Patch) -> None:
-    patch.set(ReplicaLifecycle, "_ends_at_split", lambda lifecycle, shard: False)
-
-
-@mutant("a split erases a corrupt child in favor of its older reserve", _in("split-over-two-copies"), checker="losses")
-def newer_child_erased(patch: Patch) -> None:
-    patch.set(ReplicaLifecycle, "_needs_both", lambda lifecycle, shard: False)
-
-    def vacate(lifecycle: ReplicaLifecycle, shard: ShardId) -> Vacancy:
-        if shard not in lifecycle._held.lost:
-            return Vacancy.FREE
-        lifecycle._reserves.keep_lost(shard)
-        return Vacancy.PENDING
-
-    patch.set(ReplicaLifecycle, "_vacate_lost", vacate)
+    before = patch.set(ReplicaLifecycle, "vacate", vacate)
 
 
 @mutant("a reserve replaces a source that became corrupt later", _in("source-damaged-beside-reserve"), checker="losses")
@@ -708,14 +615,9 @@ def line_of_corrupt_copy_unknown(patch: Patch) -> None:
     patch.set(SurvivingReplica, "may_hide_line", False)
 
 
-@mutant("a plan does not name a ceded range that gets no reserve", _in("cession-beside-wider-reserve"), checker="losses")
-def unreserved_cession_unnamed(patch: Patch) -> None:
-    patch.set(recovery_omissions, "forfeiting_ceded", lambda order: order)
-
-
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")
 def ceded_range_erased(patch: Patch) -> None:
-    patch.set(Reserves, "preserve", lambda *arguments: None)
+    snapshot_narrows_freely(patch)
 
 
 @mutant("an idle shard does not correct a shard map that a recovery has reverted", _in("ceded-range-lost"), checker="repairs")
@@ -756,7 +658,7 @@ def pending_cession_given_up(patch: Patch) -> None:
     before = patch.set(recovery_ranges._Walk, "_skip", skip)
     patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())  # that check would refuse the plan too
     patch.set(Continuations, "losing", lambda *arguments: iter(()))  # so would this one
-    patch.set(Reserves, "preserve", lambda *arguments: None)  # the range would continue from a reserve
+    snapshot_narrows_freely(patch)  # the range would continue from a retired copy
 
 
 @mutant("`moot status` believes a shard map that lacks the last moves", _in("unreported-moves"), checker="repairs")
@@ -868,12 +770,7 @@ def refused_heal_forgotten(patch: Patch) -> None:
 
 @mutant("an invitation erases a replica that has lost its log", _in("lost-log-awaits-snapshot"), checker="losses")
 def lost_copy_erased_for_replacement(patch: Patch) -> None:
-    patch.set(ReplicaLifecycle, "_has_lost_data", lambda lifecycle, shard: False)
-
-
-@mutant("a recovered shard's child needs no second copy", _in("replaced-parent-of-recovered-child"), checker="losses")
-def reserve_released_for_only_voter(patch: Patch) -> None:
-    patch.set(reserves, "_is_alone_by_design", lambda shard: len(shard.replicas) == 1 and shard.start > 0)
+    patch.set(LostLogs, "has_data", lambda logs, shard: False)
 
 
 @mutant("an unreadable log block makes a reserve unusable", _in("unreadable-log-awaits-snapshot"), checker="losses")
@@ -889,13 +786,3 @@ def earlier_restore_ignored(patch: Patch) -> None:
 @mutant("a guard relies on a cession that is only presumed", _in("abandoned-child-beside-short-log"), checker="losses")
 def presumed_cession_trusted(patch: Patch) -> None:
     patch.set(Sources, "possible_owners", lambda sources, at: [each.replica for each in sources.copies_at[at]])
-
-
-@mutant("a successor without history displaces its reserve", _in("removed-learner-displaces-history"), checker="losses")
-def history_displaced(patch: Patch) -> None:
-    patch.set(Survivors, "best_lacks_history", lambda survivors, shard: False)
-
-
-@mutant("a lost replica without history displaces its reserve", _in("lost-log-displaces-history"), checker="losses")
-def history_displaced_by_lost(patch: Patch) -> None:
-    patch.set(Survivors, "best_lacks_history", lambda survivors, shard: False)
