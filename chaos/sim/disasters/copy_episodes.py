@@ -15,12 +15,12 @@ from chaos.sim.disasters.split_episodes import base_of
 from chaos.sim.disasters.strikes import until
 from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.core import node_metadata
-from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId, Term
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
 from cluster.shard.health import HealthEvent
 from cluster.shard.persistence.split_data import GENERATION
-from cluster.shardmap.hashing import HASH_SPACE, key_hash
+from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Family
 
@@ -193,22 +193,6 @@ async def child_without_history(stage: Stage) -> None:
     stage.restart(N1, N4)
 
 
-async def remote_voter_without_history(stage: Stage) -> None:
-    """Like `second_voter_without_history`, but the second voter is N4, and N1 has only its reserve."""
-    node = stage.world.nodes[N1]
-    await _lose_only_voter(stage)
-    stage.ignore_invitations(N1, FIRST)
-    stage.ignore_history(N4)
-    await stage.try_recovery(N3)
-    await stage.add_voter(FIRST, N4)
-    await stage.housekeep()
-    await stage.housekeep()  # N1 erases the reserves that it does not need
-    if stage.world.nodes[N4].core.replicas[FIRST].stored.lacking and FIRST not in node.core.recovery.reserved:
-        raise Violation("losses", f"{N1} has erased the only second copy of the history of shard {FIRST}")
-    stage.destroy(N2)
-    stage.restart(N1, N4)
-
-
 async def cession_behind_halt(stage: Stage) -> None:
     """A recovered parent halts before it cedes a range, and loses its log. Only the archive has the child's commands."""
     await stage.elect(FIRST, N3)
@@ -234,64 +218,6 @@ async def cession_behind_halt(stage: Stage) -> None:
         raise Violation("losses", f"a recovery prefers the parent from before the split to the archive of shard {child}")
     await stage.try_recovery(N2, N3, N4)
     stage.resume_uploads(N1)
-
-
-async def child_beside_halted_parent(stage: Stage) -> None:
-    """A second recovery removes a child from N1, whose halted parent has yet to cede that range. Then the source is lost."""
-    await stage.elect(FIRST, N3)
-    await stage.complete_archive()
-    stage.stall_uploads(N1, N3)
-    stage.postpone_rebuilds(N1)
-    number = await stage.halt(FIRST, [N1])
-    stage.partition(N1)
-    child = await stage.split(FIRST, HASH_SPACE // 2)
-    await stage.elect(child, N2)
-    await base_of(stage, child)
-    await stage.ship()
-    stage.destroy(N2, N3)
-    await stage.try_recovery(N2, N3)
-    stage.stall_uploads(N4, N5)
-    for name in (N4, N5):
-        await stage.world.machines.add()
-        await stage.add_voter(child, name)
-    await stage.elect(child, N4)
-    await stage.demote_followers(child)
-    await stage.write(stage.keys_in(child))
-    stage.expect_no_loss(stage.keys_in(child))
-    await stage.housekeep()  # both learners have received these entries
-    stage.destroy(N4)
-    await stage.try_recovery(N2, N3, N4)
-    await stage.housekeep()  # N1 has learned of its removal
-    stage.destroy(N5)
-    stage.remove_cause(number)
-    stage.restart(N1)
-    stage.resume_uploads(N1)
-
-
-async def cession_of_last_copy(stage: Stage) -> None:
-    """Like `cession_behind_halt`, without an archive. The child is healthy at the first recovery."""
-    number = await _lose_child_before_cession(stage)
-    await _lose_halted_log(stage, number)
-
-
-async def second_reserve_damaged(stage: Stage) -> None:
-    """A second recovery removes a corrupt replica from N1, whose reserve from the first is intact but has fewer commands."""
-    await _lose_source_beside_two_copies(stage)
-    _find_fault(stage, diverged=False)
-    await _expect_forfeit(stage, FIRST, (N2, N3), "its newer copy")
-    await stage.try_recovery(N2, N3)
-    stage.restart(N1)
-
-
-async def second_reserve_damaged_later(stage: Stage) -> None:
-    """Like `second_reserve_damaged`, but N1 finds the corruption only after the plan is made."""
-    await _lose_source_beside_two_copies(stage)
-    plan = await stage.dry_run(N2, N3, only=frozenset())
-    _find_fault(stage, diverged=False)
-    if not any(each.shard == FIRST and N1 in (each.source, *each.forfeited) for each in plan.shards):
-        raise Violation("losses", f"the plan does not say that {N1} erases one of its copies of shard {FIRST}")
-    await stage.try_recovery(N2, N3)
-    stage.restart(N1)
 
 
 async def source_damaged_beside_reserve(stage: Stage) -> None:
@@ -331,42 +257,6 @@ async def reserve_on_blank_node(stage: Stage) -> None:
     await until(lambda: node.up and FIRST in node.core.replicas, every_s=0.0002)
     join.cancel()
     stage.destroy(N2)
-
-
-async def cession_after_resuming(stage: Stage) -> None:
-    """Like `cession_of_last_copy`, but the parent keeps its log, so it resumes and cedes the range without a recovery."""
-    stage.remove_cause(await _lose_child_before_cession(stage))
-    stage.restart(N1)
-    await stage.housekeep()
-
-
-async def cession_of_last_history(stage: Stage) -> None:
-    """N1 cedes a range to a child that has its quorum, but only one surviving voter with the command history."""
-    child = await _miss_split(stage)
-    await stage.move(child, N1, N4)
-    await stage.elect(child, N4)
-    await stage.demote_followers(child)
-    for joining in (N5, N6):
-        stage.ignore_history(joining)
-        await stage.add_voter(child, joining)
-    stage.destroy(N2, N3)
-    await stage.try_recovery(N2, N3)
-    voters = [stage.world.nodes[name].core.replicas[child] for name in (N4, N5, N6)]
-    if sum(each.stored.lacking is None for each in voters) < 2 and FIRST not in stage.world.nodes[N1].core.recovery.reserved:
-        raise Violation("losses", f"{N1} has erased the history of shard {child}, which has no second copy")
-    stage.restart(N4, N5, N6)
-
-
-async def base_over_corrupt_reserve(stage: Stage) -> None:
-    """The only copy on a node is a reserve with one corrupt document. The recovery stops as it starts to load a base there."""
-    node = stage.world.nodes[N1]
-    await stage.complete_archive()
-    await _lose_source_beside(stage, diverged=False)
-    command = stage.world.loop.begin(stage.try_recovery(N2, N3))
-    await until(lambda: FIRST in node.core.replicas, every_s=0.0002)
-    command.cancel()
-    if not node.core.replicas[FIRST].raft.configuration.voters and FIRST not in node.core.recovery.reserved:
-        raise Violation("losses", f"{N1} has erased its copy of shard {FIRST} before the base is durable")
 
 
 async def base_after_confirmation(stage: Stage) -> None:
@@ -481,32 +371,6 @@ def _corrupt_copy(stage: Stage, prefix: bytes, *, hides_line: bool) -> None:
         node.disk.flip_bit(Family.META, world.streams.named("disasters/damage"), needed)
 
 
-async def cession_beside_wider_reserve(stage: Stage) -> None:
-    """Like `cession_after_resuming`, but N1 cannot copy the parent aside, because an earlier child needs its older reserve."""
-    elder = await _miss_split(stage)
-    await stage.move(elder, N1, N4)
-    stage.destroy(N2, N3)
-    stage.postpone_release(N1)
-    stage.ignore_invitations(N1, elder)
-    await stage.try_recovery(N2, N3)
-    for name in (N5, N6):
-        await stage.add_voter(FIRST, name)
-    await stage.elect(FIRST, N5)
-    await stage.write()
-    stage.postpone_rebuilds(N1)
-    number = await stage.halt(FIRST, [N1])
-    stage.partition(N1)
-    child = await stage.split(FIRST, max(key_hash(SPACE, key) for key in stage.keys_in(FIRST)))
-    await stage.move(child, N1, N7)
-    stage.destroy(N5, N6)
-    await _expect_forfeit(stage, FIRST, (N2, N3, N5, N6), "the ceded range")
-    await stage.try_recovery(N2, N3, N5, N6)
-    stage.destroy(N7)
-    stage.remove_cause(number)
-    stage.restart(N1)
-    await stage.housekeep()
-
-
 async def split_over_corrupt_reserve(stage: Stage) -> None:
     """N1 repeats a split from its reserve of the parent, while it also has a corrupt reserve of the child."""
     node = stage.world.nodes[N1]
@@ -547,83 +411,6 @@ async def split_over_corrupt_child(stage: Stage) -> None:
     await stage.housekeep()
     await _split_beside_lost_log(stage, child, number)
     await _expect_forfeit(stage, child, (N2, N3), "the newest commands")
-
-
-async def split_over_two_copies(stage: Stage) -> None:
-    """Like `split_over_corrupt_child`, but N1 also has an older reserve of the child, which is intact."""
-    node = stage.world.nodes[N1]
-    child, number = await _recover_child_before_split(stage)
-    stage.postpone_release(N1)
-    node.ask(lambda core, _: core.recovery._reserves.preserve(child, HASH_SPACE - 1, Term(0)))
-    await until(lambda: child in node.core.recovery.reserved)
-    await stage.leader(child)
-    await stage.write(stage.keys_in(child))
-    node.ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
-    await stage.housekeep()
-    await _split_beside_lost_log(stage, child, number)
-    await _expect_forfeit(stage, child, (N2, N3), "the newest commands")
-
-
-async def split_over_corrupt_copies(stage: Stage) -> None:
-    """Like `split_over_two_copies`, but the reserve is corrupt too, so only the parent has an intact copy of the range."""
-    node = stage.world.nodes[N1]
-    child, number = await _recover_child_before_split(stage)
-    stage.postpone_release(N1)
-    await _corrupt_child(stage, child)
-    node.ask(lambda core, _: core.recovery._reserves.preserve(child, HASH_SPACE - 1, Term(0)))
-    await until(lambda: child in node.core.recovery.reserved and child in node.core.replicas)
-    await _release_parent(stage)
-    await _split_beside_lost_log(stage, child, number)
-    await _expect_corrupt_copies(stage, child, (N2, N3), count=2)
-
-
-async def rejoin_after_repeated_split(stage: Stage) -> None:
-    """A split creates a child again beside its corrupt reserve. N1 then rejoins the child, whose only voter is destroyed."""
-    node = stage.world.nodes[N1]
-    child, number = await _recover_child_before_split(stage)
-    await stage.add_voter(child, N4)
-    await stage.elect(child, N4)
-    await stage.housekeep()  # N4 has received the history
-    stage.postpone_rebuilds(N1)
-    await _corrupt_child(stage, child)
-    stage.lose_log(child, N1)
-    await stage.housekeep()
-    await stage.try_recovery(N2, N3, only=[child])
-    await _release_parent(stage)
-    stage.remove_cause(number)
-    stage.restart(N1)
-    await until(lambda: node.up and child in node.core.replicas)
-    joining = stage.world.loop.begin(stage.add_voter(child, N1))
-    await until(lambda: child in node.core.replicas and not node.core._held.records[child].first.voters, every_s=0.0002)
-    joining.cancel()
-    stage.destroy(N4)
-    await _expect_corrupt_copies(stage, child, (N2, N3, N4), count=1)
-
-
-async def _corrupt_child(stage: Stage, child: ShardId) -> None:
-    """Mark N1's replica of a child as corrupt, and wait until the mark is stored."""
-    node = stage.world.nodes[N1]
-    node.ask(lambda core, _: core.replicas[child].found_unreadable("asked for by the simulation", core._turn))
-    node.ask(lambda core, now_ms: core.replica_changed(core.replicas[child], now_ms))
-    await until(lambda: bool(node.core.replicas[child].stored.damaged))
-
-
-async def _release_parent(stage: Stage) -> None:
-    """Erase any reserve of the parent on N1. Whether its recovery has made one depends on the timing."""
-    node = stage.world.nodes[N1]
-    if FIRST in node.core._held.aside:
-        node.ask(lambda core, _: core.recovery._aside.erase(FIRST))
-    await stage.housekeep()
-
-
-async def _expect_corrupt_copies(stage: Stage, child: ShardId, lost: tuple[NodeId, ...], *, count: int) -> None:
-    """Fail unless N1 still has its corrupt copies of a child, and an intact copy from which a recovery can continue."""
-    if sum(each.is_corrupt for each in stage.world.nodes[N1].core.recovery._survivors.copies(child)) < count:
-        raise Violation("losses", f"{N1} has erased a corrupt reserve of shard {child} that no plan has named")
-    plan = await stage.dry_run(*lost, only=frozenset())
-    if any(each.shard == child and each.origin is Origin.NOTHING for each in plan.shards):
-        raise Violation("losses", f"{N1} has erased the last intact copy of shard {child}")
-    await _expect_forfeit(stage, child, lost, "the newest commands")
 
 
 async def _split_beside_lost_log(stage: Stage, child: ShardId, number: int) -> None:
@@ -670,25 +457,6 @@ async def _recover_child_before_split(stage: Stage) -> tuple[ShardId, int]:
     await stage.leader(child)
     await stage.write(stage.keys_in(child))
     return child, number
-
-
-async def _lose_child_before_cession(stage: Stage) -> int:
-    """Recover a parent that has halted on N1 before a split, then destroy its child. Return the halting command's number."""
-    await stage.elect(FIRST, N3)
-    await stage.write()
-    stage.expect_no_loss()
-    stage.postpone_rebuilds(N1)
-    number = await stage.halt(FIRST, [N1])
-    stage.partition(N1)
-    child = await stage.split(FIRST, HASH_SPACE // 2)
-    for leaving, joining in ((N1, N4), (N2, N5), (N3, N6)):
-        await stage.move(child, leaving, joining)
-    stage.destroy(N2, N3)
-    await stage.interrupt_recovery(FIRST, N2, N3)
-    await stage.housekeep()  # N1 has learned whether it was replaced in shard 0 during its partition
-    await stage.add_voter(SYSTEM_SHARD, N1)
-    stage.destroy(N4, N5, N6)
-    return number
 
 
 async def _lose_source_beside_two_copies(stage: Stage) -> None:

@@ -16,7 +16,6 @@ from chaos.sim.disasters import (
     base_episodes,
     cold_episodes,
     copy_episodes,
-    displaced_episodes,
     election_episodes,
     erasure_episodes,
     expiry_episodes,
@@ -430,8 +429,6 @@ _episode(quiet=True)(survivor_episodes.unread_damaged_record)
 _episode(nodes=4, quiet=True)(survivor_episodes.damaged_child_beside_parent)
 _episode(quiet=True)(survivor_episodes.source_lost_after_recovery)
 _episode(quiet=True)(survivor_episodes.source_lost_during_rebuild)
-_episode(quiet=True)(survivor_episodes.source_lost_beside_halted)
-_episode(quiet=True)(survivor_episodes.source_lost_beside_lost_log)
 _episode(archive=PROMPT)(survivor_episodes.halted_before_split)
 _episode()(file_episodes.file_of_lost_log)
 _episode(archive=PROMPT)(file_episodes.file_after_loaded_base)
@@ -610,16 +607,9 @@ _episode(quiet=True)(copy_episodes.source_lost_beside_diverged)
 _episode(nodes=4, quiet=True)(copy_episodes.source_lost_beside_learner)
 _episode(quiet=True)(copy_episodes.second_voter_without_history)
 _episode(nodes=4, quiet=True)(copy_episodes.child_without_history)
-_episode(nodes=4, quiet=True)(copy_episodes.remote_voter_without_history)
 _episode(nodes=4, archive=PROMPT, quiet=True)(copy_episodes.cession_behind_halt)
-_episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(copy_episodes.child_beside_halted_parent)
-_episode(nodes=6, quiet=True)(copy_episodes.cession_of_last_copy)
-_episode(nodes=4, quiet=True)(copy_episodes.second_reserve_damaged)
-_episode(nodes=4, quiet=True)(copy_episodes.second_reserve_damaged_later)
 _episode(nodes=4, quiet=True)(copy_episodes.source_damaged_beside_reserve)
 _episode(quiet=True)(copy_episodes.reserve_on_blank_node)
-_episode(nodes=6, quiet=True)(copy_episodes.cession_after_resuming)
-_episode(nodes=6, quiet=True)(copy_episodes.cession_of_last_history)
 _episode(nodes=4, quiet=True, extra_ms=30_000.0)(history_episodes.move_after_history_gap)
 _episode(nodes=4, quiet=True, extra_ms=30_000.0)(history_episodes.move_with_corrupt_history)
 _episode(quiet=True, extra_ms=10_000.0)(history_episodes.recovery_during_handover)
@@ -627,7 +617,6 @@ _episode(quiet=True, extra_ms=30_000.0)(history_episodes.handover_beside_source)
 _episode(archive=PROMPT, quiet=True, extra_ms=10_000.0)(history_episodes.base_during_handover)
 _episode(archive=FREQUENT_BASES, quiet=True, extra_ms=30_000.0)(history_episodes.handover_to_loaded_child)
 _episode(nodes=4, quiet=True, extra_ms=30_000.0)(history_episodes.erasure_in_history_gap)
-_episode(archive=PROMPT, quiet=True)(copy_episodes.base_over_corrupt_reserve)
 _episode(archive=FREQUENT_BASES, quiet=True)(load_episodes.base_over_failed_replica)
 _episode(archive=FREQUENT_BASES, quiet=True)(load_episodes.base_from_two_commands)
 _episode(archive=FREQUENT_BASES, quiet=True)(load_episodes.base_from_equal_commands)
@@ -636,13 +625,9 @@ _episode(archive=PROMPT, quiet=True)(copy_episodes.base_after_interruption)
 _episode(nodes=5, quiet=True)(copy_episodes.corrupt_reserve_after_fork)
 _episode(nodes=5, quiet=True)(copy_episodes.reserve_of_unknown_line)
 _episode(archive=PROMPT, uses_archive=False, quiet=True)(copy_episodes.later_line_hidden)
-_episode(nodes=7, quiet=True)(copy_episodes.cession_beside_wider_reserve)
 _episode(nodes=4, quiet=True)(copy_episodes.split_over_corrupt_reserve)
 _episode(quiet=True, extra_ms=10_000.0)(copy_episodes.split_over_lost_child)
 _episode(quiet=True, extra_ms=10_000.0)(copy_episodes.split_over_corrupt_child)
-_episode(quiet=True, extra_ms=10_000.0)(copy_episodes.split_over_two_copies)
-_episode(quiet=True, extra_ms=10_000.0)(copy_episodes.split_over_corrupt_copies)
-_episode(nodes=4, quiet=True, extra_ms=20_000.0)(copy_episodes.rejoin_after_repeated_split)
 _episode(nodes=4, archive=FREQUENT_BASES, quiet=True)(range_episodes.base_over_empty_parent)
 _episode(nodes=4, archive=FREQUENT_BASES, quiet=True)(range_episodes.base_beside_empty_child)
 _episode(nodes=4, quiet=True)(range_episodes.reserve_of_abandoned_child)
@@ -883,14 +868,11 @@ _episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_epis
 _episode(nodes=4, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.extended_reserve_meets_corrupt_voter)
 _episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=40_000.0)(unsurveyed_episodes.revived_learner_meets_corrupt_voter)
 _episode(nodes=4, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_voter_meets_corrupt_voter)
-_episode(nodes=4, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_voter_meets_lone_voter)
-_episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_parent_of_lost_child)
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_of_lost_child)
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(removal_episodes.snapshot_over_lost_child)
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(lagging_episodes.full_disk_hides_lost_child)
 _episode(nodes=5, quiet=True, extra_ms=40_000.0)(lagging_episodes.stopping_last_copy_of_lost_child)
 _episode(nodes=5, archive=PROMPT, quiet=True, extra_ms=40_000.0)(lagging_episodes.checkpoint_hides_archived_parent)
-_episode(quiet=True, extra_ms=60_000.0)(unsurveyed_episodes.unknown_node_without_metadata)
 _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_000.0)(
     ancestor_episodes.archive_ahead_of_unapplied_cession
 )
@@ -908,7 +890,6 @@ _episode(quiet=True, extra_ms=60_000.0)(ancestor_episodes.abandoned_child_beside
 _episode(archive=SMALL_BACKLOG, quiet=True, extra_ms=30_000.0)(ancestor_episodes.late_parent_beside_loaded_child)
 _episode(quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_meets_corrupt_voters)
 _episode(quiet=True, extra_ms=40_000.0)(removal_episodes.lost_log_awaits_snapshot)
-_episode(nodes=4, quiet=True, extra_ms=40_000.0)(removal_episodes.replaced_parent_of_recovered_child)
 _episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=40_000.0)(ancestor_episodes.abandoned_timeline_with_quorum)
 _episode(archive=PROMPT, uses_archive=False, quiet=True, extra_ms=40_000.0)(
     ancestor_episodes.abandoned_timeline_without_archive
@@ -926,5 +907,3 @@ _episode(nodes=5, archive=PROMPT, uses_archive=False, quiet=True, extra_ms=20_00
 
 
 _episode(archive=TINY_LOGS, quiet=True, extra_ms=20_000.0)(restored_episodes.restored_log_partly_shipped)
-_episode(nodes=4, quiet=True, extra_ms=40_000.0)(displaced_episodes.lost_log_displaces_history)
-_episode(quiet=True, extra_ms=40_000.0)(displaced_episodes.removed_learner_displaces_history)

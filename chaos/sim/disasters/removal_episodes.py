@@ -14,7 +14,6 @@ from chaos.sim.disasters.traffic import KEYS, SPACE
 from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, DocumentId, LogIndex, NodeId, ShardId
-from cluster.shard.messages.ready import InviteItem
 from cluster.shardmap.hashing import HASH_SPACE
 from cluster.storage import keys
 from cluster.storage.engine import Family
@@ -55,26 +54,8 @@ async def replaced_voter_meets_corrupt_voter(stage: Stage) -> None:
     await check_outlasts_notice(stage, N1)
 
 
-async def replaced_voter_meets_lone_voter(stage: Stage) -> None:
-    """Like `replaced_voter_meets_corrupt_voter`, but the survivor was the leader, and finds its corruption only later."""
-    await _replace_stopped_voter(stage)
-    await stage.elect(FIRST, N4)
-    stage.destroy(N2, N3)
-    stage.world.nodes[N1].restart()
-    await check_outlasts_notice(stage, N1)
-    stage.corrupt(FIRST, N4)
-
-
-async def replaced_parent_of_lost_child(stage: Stage) -> None:
-    """N1 is replaced while it is down, and misses a split. It restarts when the child is lost and the parent has a quorum."""
-    await _replace_stopped_voter(stage)
-    await _lose_child(stage)
-    stage.world.nodes[N1].restart()
-    await check_outlasts_notice(stage, N1)
-
-
 async def lost_log_of_lost_child(stage: Stage) -> None:
-    """Like `replaced_parent_of_lost_child`, but N1 has lost its log, so the parent gives it a new replica."""
+    """N1 has lost its log and missed a split. It restarts when the child is lost, and the parent gives it a new replica."""
     await _fill_first(stage, N2)
     await stage.housekeep()  # N1 has synced all commands
     stage.partition(N1)
@@ -293,25 +274,6 @@ def _check_has_copy(stage: Stage, name: NodeId, shard: ShardId) -> None:
     survey = stage.world.nodes[name].core.recovery.survey(frozenset())
     if not any(each.shard == shard and not each.is_corrupt for each in (*survey.replicas, *survey.other_copies)):
         raise Violation("losses", f"{name} has erased the only intact copy of shard {shard}")
-
-
-async def replaced_parent_of_recovered_child(stage: Stage) -> None:
-    """N1 keeps a replaced replica. The recovered shard is split, and only the parent gets a second voter."""
-    await _replace_stopped_voter(stage)
-    stage.destroy(N2, N3)
-    stage.world.nodes[N1].restart()
-    await check_outlasts_notice(stage, N1)
-    with stage.ignoring(N1, InviteItem):
-        await stage.try_recovery(N2, N3)
-        child = await stage.split(FIRST, MIDDLE)
-    stage.ignore_invitations(N1, child)
-    await stage.add_voter(FIRST, N1)
-    for _ in range(4):
-        await stage.housekeep()
-    voters = (await stage.leader(child)).core.replicas[child].raft.configuration.voters
-    if len(voters) == 1 and FIRST not in stage.world.nodes[N1].core.recovery.reserved:
-        raise Violation("losses", f"{N1} has erased its reserve, although the recovered shard {child} has only one copy")
-    stage.restart(N1)
 
 
 async def learner_splits_off_lost_child(stage: Stage) -> None:

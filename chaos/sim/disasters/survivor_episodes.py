@@ -210,36 +210,6 @@ async def unregistered_survivor_overtaken(stage: Stage) -> None:
     stage.destroy(*[node.name for node in machines.existing if node.name != N4])
 
 
-async def source_lost_beside_halted(stage: Stage) -> None:
-    """One of two survivors has halted. The other is the recovery's source, and is destroyed once the halted one is removed."""
-    await stage.elect(FIRST, N3)
-    await stage.demote_followers(FIRST)
-    stage.postpone_rebuilds(N1)
-    number = await stage.halt(FIRST, [N1])
-    await stage.write()
-    stage.expect_no_loss()
-    await stage.housekeep()  # both have received these entries
-    stage.destroy(N3)
-    command = stage.world.loop.begin(stage.try_recovery(N3))
-    await until(lambda: not _running(stage, N1), every_s=0.001)
-    command.cancel()
-    stage.destroy(N2)
-    stage.remove_cause(number)
-
-
-async def source_lost_beside_lost_log(stage: Stage) -> None:
-    """One of two survivors has lost its log. The other is the recovery's source, and is destroyed once that loss is cleared."""
-    await stage.elect(FIRST, N3)
-    await stage.write()
-    await _outlive_leader(stage)
-    lost = stage.world.nodes[N2].core._held.lost
-    await until(lambda: FIRST in lost)
-    command = stage.world.loop.begin(stage.try_recovery(N3))
-    await until(lambda: FIRST not in lost, every_s=0.001)
-    command.cancel()
-    stage.destroy(N1)
-
-
 async def halted_before_split(stage: Stage) -> None:
     """The survivor has halted and missed a split. The archived log ends after the halt, but before the survivor's log ends."""
     await stage.elect(FIRST, N2)

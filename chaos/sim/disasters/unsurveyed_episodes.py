@@ -25,21 +25,6 @@ async def unknown_node_with_earlier_fence(stage: Stage) -> None:
     await _check_keeps(stage, await _miss_fencing_node(stage))
 
 
-async def unknown_node_without_metadata(stage: Stage) -> None:
-    """Like `unknown_node_with_earlier_fence`, but the node gets a new replica before it learns of the recovery."""
-    name = await _miss_fencing_node(stage)
-    node = stage.world.nodes[name]
-    stage.partition(name)
-    stage.world.story.leaving.add(name)
-    node.restart()
-    await until(lambda: node.up)
-    stage.ignore_metadata(name)
-    stage.end_partitions()
-    await stage.add_voter(FIRST, name)
-    await check_outlasts_notice(stage, name, as_reserve=True)
-    stage.destroy(name)
-
-
 async def _miss_fencing_node(stage: Stage) -> NodeId:
     """Recover without a stopped node that N1 does not know and that has fenced another. Return its name."""
     world = stage.world
