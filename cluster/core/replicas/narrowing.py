@@ -78,7 +78,8 @@ class Narrowing:
                 del self._waiting[shard], self._held.narrowing[shard]
             elif not self._is_safe(replica, waiting.labels):
                 waiting.rounds += 1
-                is_due = waiting.rounds > (PATIENT_ROUNDS if self._may_be_covered(waiting.labels) else 0)
+                is_patient = not replica.leads and self._may_be_covered(waiting.labels)  # a shard waits for its leader
+                is_due = waiting.rounds > (PATIENT_ROUNDS if is_patient else 0)
                 if is_due and not (replica.health.no_room or self._held.is_in_handover(shard)):
                     self._aside.copy_aside(replica, labels_of(replica), "it had to drop a hash range")
 
