@@ -11,8 +11,8 @@ moved.
 Invariant: the child exists on this node if and only if the parent has been split on this node, because one batch stores both.
 Only a recovery can load the child earlier.
 
-A replica that was no voter at the split, or whose recovery cedes the range, creates no child. It may have the last copy of the
-child's documents, so it waits until the node core sets `superseded` (`cluster.core.replicas.narrowing`).
+A replica that was no voter at the split creates no child. It may have the last copy of the child's documents by the time it
+applies the entry, so it waits until the node core sets `superseded` (`cluster.core.replicas.narrowing`).
 """
 
 from __future__ import annotations
@@ -107,7 +107,9 @@ def apply_split(replica: ShardReplica, index: LogIndex, term: Term, payload: byt
         replica.request_tracker.split_applied(index, turn, moved=False)
         return True  # this replica's state is already from after the split
     heir = _id_in_new_shard(replica, entry.configuration, index)
-    if prepare(replica, split).superseded:
+    # A split without voters is part of a recovery, which has kept a retired copy of its source.
+    is_source = not entry.configuration.voters and replica.raft.configuration_at(index).voters == (replica.replica,)
+    if is_source or prepare(replica, split).superseded:
         heir = None
     else:
         staging = prepare(replica, split)

@@ -1,7 +1,7 @@
 """Applies the rule of `cluster.core.replicas.custody` to a running replica that must drop a hash range.
 
-A replica drops a range without handing it to a local child if a snapshot skips the split, if it was no voter at the split, if a
-recovery cedes the range, or if the child stops or splits before it has inherited the command history.
+A replica drops a range without handing it to a local child if a snapshot skips the split, if it was no voter at the split, or
+if the child stops or splits before it has inherited the command history.
 
 Invariant: the replica stops answering for the range, and drops it only once it is covered, or in a local retired copy.
 """

@@ -325,14 +325,14 @@ class QuorumRecovery:
         self._held.open_again(shard)
         return True
 
-    def preserve(self, order: ShardRecovery, now_ms: float) -> None:
-        """Start to duplicate the running replica that a base will replace, unless that has happened. Raises QuorumStands."""
-        self._replaced.add(order.shard)
+    def preserve(self, order: ShardRecovery, now_ms: float, *, is_replaced: bool) -> None:
+        """Start to duplicate a replica that a base replaces or that cedes a range, unless that is done. Raises QuorumStands."""
+        self._replaced |= {order.shard} if is_replaced else set()
         replica = self._replicas.get(order.shard)
         if replica is not None and replica.replica != order.replica:
             self.lost_members(replica, order.vacated, now_ms)
             if not self._aside.has_copy(replica, labels := labels_of(replica)):
-                self._aside.copy_aside(replica, labels, "a recovery has replaced it")
+                self._aside.copy_aside(replica, labels, "a recovery has replaced or narrowed it")
 
     def is_moving(self, shard: ShardId) -> bool:
         """Whether a retired copy of this shard is being set aside or moved back."""

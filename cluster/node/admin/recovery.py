@@ -247,7 +247,7 @@ async def _revive(context: AdminContext, shard: ShardId, vacated: tuple[NodeId, 
 
 async def _make_way_for_base(context: AdminContext, order: ShardRecovery) -> None:
     """Keep whatever is under a shard's keys as a retired copy. Raises QuorumStands."""
-    context.core.recovery.preserve(order, context.monotonic_ms())
+    context.core.recovery.preserve(order, context.monotonic_ms(), is_replaced=True)
     context.core.archived_replicas.make_way(order)
     await _wait_for_move(context, order.shard)
 
@@ -279,6 +279,9 @@ async def recover_shard(context: AdminContext, request: Row) -> Row:
     core, recovery = context.core, _own_recovery(context, request)
     await _revive(context, recovery.shard, recovery.vacated)
     await wait_until(lambda: not core.recovery.is_erasing(recovery.shard))
+    if recovery.dropping:
+        core.recovery.preserve(recovery, context.monotonic_ms(), is_replaced=False)
+        await _wait_for_move(context, recovery.shard)
     core.recovery.recover(recovery, context.monotonic_ms())
     context.loop.wake()
 
