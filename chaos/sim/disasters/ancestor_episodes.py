@@ -41,6 +41,7 @@ async def rerun_after_base_of_parent(stage: Stage) -> None:
     child = await stage.split(PARENT, MIDDLE)
     await stage.move(child, N1, N4)
     await stage.move(child, N2, N5)
+    await stage.give_up(child, N1, N2)
     stage.destroy(N3, N4, N5)
     confirmed = await _interrupt_before_entries(stage, N3, N4, N5)
     rerun = await stage.dry_run(N3, N4, N5, only=ALL)
@@ -130,6 +131,7 @@ async def grandchild_behind_recovered_parent(stage: Stage) -> None:
     stage.partition(N4)
     grandchild = await stage.split(child, upper)  # learners get no replica of it
     await until(lambda: nodes[N5].core.replicas[child].cache.interval[1] == upper)
+    nodes[N5].ask(lambda core, _: core.custody.give_up(child))  # the copy from before it dropped the grandchild's range
     stage.destroy(N6)
     try:
         plan = await stage.dry_run(N2, N3, N6, only=ALL)

@@ -36,6 +36,7 @@ async def reserve_of_live_parent(stage: Stage) -> None:
     """The child is lost after the parent has regained its quorum. N1 has a reserve of the parent from before the split."""
     child = await _miss_split(stage)
     await stage.move(child, N2, N6)
+    await stage.give_up(child, N2)
     await stage.housekeep()
     await _lose_child(stage, (N3, N4, N5), N6)
 
@@ -420,7 +421,8 @@ async def _split_beside_lost_log(stage: Stage, child: ShardId, number: int) -> N
     await _lose_halted_log(stage, number, child)
     held = node.core._held
     await until(lambda: held.records[FIRST].shard.end < HASH_SPACE)
-    if held.records[child].lost != replica and child not in held.aside:
+    kept = [held.records[child], *[each.record for each in node.core.custody.copies()]]
+    if not any(each.shard.shard == child and replica in (each.lost, each.reserve) for each in kept):
         raise Violation("losses", f"a split on {N1} has overwritten the only copy of shard {child}")
     await stage.housekeep()
 
@@ -542,6 +544,7 @@ async def _lose_child_of_two_voters(stage: Stage, *, rebuilds: bool) -> None:
     await stage.elect(SYSTEM_SHARD, N2)
     child = await _miss_split(stage)
     await stage.move(child, N2, N4)
+    await stage.give_up(child, N2)
     await stage.elect(FIRST, N3)
     await stage.demote_followers(FIRST, spared=N2)
     await stage.housekeep()

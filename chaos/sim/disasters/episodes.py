@@ -491,7 +491,8 @@ async def outdated_replica_beats_archive(stage: Stage) -> None:
     await stage.elect(FIRST, N3)
     stage.partition(N1)
     await stage.move(FIRST, N1, N4)
-    await stage.move(await stage.split(FIRST, HASH_SPACE // 2), N2, N5)
+    await stage.move(child := await stage.split(FIRST, HASH_SPACE // 2), N2, N5)
+    await stage.give_up(child, N2)
     stage.destroy(N3, N4, N5)
     stage.partition(N1)  # otherwise N2 would notify N1 that its replica was removed
     if await stage.try_recovery(N3, N4, N5) is None:

@@ -226,6 +226,7 @@ async def reloaded_only_in_parent(stage: Stage) -> None:
     await stage.write()
     child = await stage.split(FIRST, HASH_SPACE // 2)
     await stage.move(child, N2, N6)
+    await stage.give_up(child, N2)
     await stage.housekeep()
     stage.destroy(N3, N4, N5)
     stage.restart(N1)

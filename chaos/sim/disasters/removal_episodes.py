@@ -116,7 +116,8 @@ async def _lose_child(stage: Stage, stopped: NodeId | None = None) -> None:
     while node.core.replicas[child].raft.committed_configuration.learners:
         node.ask(shrink)
         await stage.housekeep()
-    await stage.housekeep()  # the other nodes have erased the child
+    await stage.give_up(child, N1, N2, N3)
+    await stage.housekeep()
     if stopped is not None:
         stage.world.nodes[stopped].kill(1.0)
     stage.destroy(N5)

@@ -19,7 +19,7 @@ from chaos.sim.disasters.world import Halt
 from chaos.sim.network import SILENCE_MS
 from cluster.archive.names import parse_log_name
 from cluster.core.node_core import NodeCore
-from cluster.errors import ApplyHalted, ClusterError, NodeAlive
+from cluster.errors import ApplyHalted, ClusterError, InvalidRequest, NodeAlive
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.overview.calls import Place
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
@@ -266,6 +266,17 @@ class Stage:
             with suppress(ClusterError):
                 await self.traffic.move(self._place, shard, leaving, joining)
             await asyncio.sleep(LOOK_S)
+
+    async def give_up(self, shard: ShardId, *names: NodeId) -> None:
+        """Wait until these nodes have retired their replicas of a shard, and destroy the copies as an operator would."""
+
+        def give_up(core: NodeCore, now_ms: float) -> None:
+            with suppress(InvalidRequest):  # the witnesses were faster
+                core.custody.give_up(shard)
+
+        for node in [self.world.nodes[name] for name in names]:
+            await until(lambda node=node: shard not in node.core.replicas)  # type: ignore[misc]
+            node.ask(give_up)
 
     async def add_voter(self, shard: ShardId, name: NodeId) -> None:
         """Give a shard a voter on this node, and return once the leader's shard map shows it."""
