@@ -28,6 +28,9 @@ Raft and apply:
     old_history.py      a truncated history stays consistent
     failure_domains.py  no shard needlessly depends on one host or zone
     shard_growth.py     a growing cluster gets one data shard per node
+    deletions.py        every deletion leaves `replication_factor` copies on other disks
+    excuses.py          the deletions that may leave fewer
+    holdings.py         the commands and large files that a disk holds
     kept.py             history and code survive moves, splits and node removals
 
 What clients see:

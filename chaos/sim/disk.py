@@ -130,6 +130,11 @@ class Disk(MemoryEngine):
         self.corrupt(family, key, value)
         return key
 
+    def lose(self, deletions: Batch) -> None:
+        """Lose stored values. Observers do not see the batch, because the node has not written it."""
+        super().write(deletions)
+        self._durable_before.append(self._undo_base - 1)
+
     def lose_a_synced_write(self) -> None:
         """Make the next power cut also lose the newest synced write. It has no effect unless a later write exists."""
         self._log_damaged = bool(self._durable_before) and self._durable_before[-1] >= 0
@@ -140,6 +145,18 @@ class Disk(MemoryEngine):
         found.rotten, found.torn = dict(self.rotten), self.torn
         for family, table in self._tables.items():
             found._tables[family].keys, found._tables[family].values = list(table.keys), dict(table.values)
+        return found
+
+    def synced(self) -> Disk:
+        """A copy of this disk without its unsynced batches."""
+        found = self.copied()
+        found._undo = list(self._undo)
+        return found.after_crash(0)
+
+    def after_writing(self, batch: Batch) -> Disk:
+        """A copy of this disk with one more batch, which no observer sees."""
+        found = self.copied()
+        MemoryEngine.write(found, batch)
         return found
 
     def after_crash(self, keep: int, *, power_cut: bool = False) -> Disk:

@@ -34,6 +34,9 @@ class Observer:
     def booted(self, node: SimulatedNode) -> None:
         """Called when a node's process has started."""
 
+    def stopped(self, node: SimulatedNode) -> None:
+        """Called when a node's process has ended."""
+
     def wrote(self, node: NodeId, batch: Batch) -> None:
         """Called before a batch is written to a node's disk."""
 

@@ -32,6 +32,7 @@ from chaos.checkers.compiled_code import CompiledCode
 from chaos.checkers.connections import Connections
 from chaos.checkers.consensus import Consensus
 from chaos.checkers.copies import Copies
+from chaos.checkers.deletions import Deletions
 from chaos.checkers.elections import Elections
 from chaos.checkers.erasures import Erasures as Erased
 from chaos.checkers.failure_domains import FailureDomains
@@ -224,6 +225,7 @@ class World:
         self.elections = Elections(self)
         self.commands = Commands(self)
         self.replicas = Replicas(self)
+        self.deletions = Deletions(self)
         self.coverage = Coverage(self)
         self.divergences = Divergences(self)
         versions = VERSIONS if scenario.newest_code_ms is None else [as_of_0_2(VERSIONS[0]), *VERSIONS[1:]]
@@ -325,6 +327,7 @@ class World:
             self.elections,
             self.commands,
             self.replicas,
+            self.deletions,
             Kept(self),
             self.answers,
             self.own_writes,
@@ -497,6 +500,8 @@ class World:
     def process_gone(self, node: SimulatedNode, host_down: bool) -> None:
         self.coverage.died(node)
         self.story.gone(node)
+        for observer in () if is_router(node.name) else self.observers[Observer.stopped]:
+            observer.stopped(node)
         self.network.process_gone(node.name, host_down)
         for stream in self._streams_open:
             if stream.node is node and stream.open:
@@ -606,7 +611,7 @@ class World:
     def dismiss_workloads(self) -> None:
         """Keep only the general checkers, for a phase that follows the workloads' final checks."""
         connectors = (self.story, self.routers, self.fleet)  # without them, a restarted node would dial no peers
-        kept = (self.consensus, self.commands, self.replicas, *connectors)
+        kept = (self.consensus, self.commands, self.replicas, self.deletions, *connectors)
         for observers in self.observers.values():
             observers[:] = [each for each in observers if each in kept]
 

@@ -232,6 +232,7 @@ class DisasterOperator:
             self._check_reserves(each)
             self._check_history(each)
             world.journals.agreed((each.start, each.end), each.kept)
+            world.deletions.excuses.confirmed(each)
             if each.keeps_unconfirmed:
                 world.journals.agreed((each.start, each.end), (each.from_line, each.commit_index), each.last_term)
         world.journals.excuse_payments()

@@ -76,7 +76,7 @@ async def _lose_whole_log(stage: Stage, damage: Callable[[], None]) -> None:
         if node.disk.get(Family.LOG, keys.log_entry(FIRST, LogIndex(1))) is not None:  # the log alone has everything
             batch = Batch()
             erase_records(FIRST, batch)  # as if no housekeeping round had run yet
-            node.disk.write(batch)
+            node.disk.lose(batch)
             node.disk.sync()
             damage()
 
@@ -294,7 +294,7 @@ async def only_voter_loses_tail(stage: Stage) -> None:
     def lose_tail() -> None:
         disk, batch = node.disk, Batch()
         batch.delete_range(Family.LOG, keys.log_entry(FIRST, first_unsaved), keys.log_entry(FIRST, LogIndex(keys.INDEX_MAX)))
-        disk.write(batch)
+        disk.lose(batch)
         disk.sync()
 
     await restart_after(stage, lose_tail)

@@ -163,7 +163,7 @@ class DisasterWorld(World):
         self.growth = Growth(self)
         self.targets = Targets(self)
         self.safety_copies = SafetyCopyChecker(self)
-        return self.machines, self.journals, self.owners, self.traces
+        return self.machines, self.journals, self.owners, self.deletions, self.traces
 
     def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
         # A replica that was reopened under a new ID acknowledges archived entries to its old ID. The real transport drops that.

@@ -35,7 +35,7 @@ class PrivacyWorld(World):
         super().__init__(scenario)
 
     def _observers(self) -> tuple[Observer, ...]:
-        return (self.traces,)
+        return self.deletions, self.traces
 
     def send(self, node: SimulatedNode, receiver: NodeId, lane: Lane, frame: bytes) -> bool:
         return self.network.send(node.name, receiver, lane, frame, orderly=True)

@@ -1,0 +1,178 @@
+"""Reads from the bytes on a simulated disk which commands and large files it holds, under any storage ID."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import NamedTuple
+
+from chaos.sim.disk import Disk
+from cluster.documents.execution.blobs import files_of
+from cluster.errors import StorageDamaged
+from cluster.ids import DocumentId, ShardId
+from cluster.raft.configuration import TAG
+from cluster.shard.model.document import DocumentCheckpoint, decode_record
+from cluster.shard.model.entries import CHAIN_MARK_BYTES, SPLIT_MARK, Entry, decode_entry, decode_row
+from cluster.storage import keys
+from cluster.storage.engine import Family
+
+_TERM_BYTES = 8
+_STORAGE_BYTES = 4
+_GENERATION_BYTES = 4
+
+
+class Command(NamedTuple):
+    """A document's commands in one log entry. The entry's random seed distinguishes the timelines that share its index."""
+
+    log_index: int
+    time_ms: int
+    seed: bytes
+
+
+class Run(NamedTuple):
+    """The epoch in which a command ran, and the simulated time at which a replica first stored its history row."""
+
+    epoch: int
+    at_ms: float
+
+
+class Applied:
+    """The commands of one document that any replica has applied, linked by the document's hash chain."""
+
+    def __init__(self) -> None:
+        self.runs: dict[Command, Run] = {}
+        self._links: dict[bytes, tuple[Command, bytes]] = {}
+
+    def learn(self, key: bytes, body: bytes, now_ms: float) -> None:
+        """Record the command in a history row."""
+        row = decode_row(body[keys.HISTORY_COUNT_BYTES :])
+        command = Command(row.log_index, row.now_ms, row.seed)
+        self.runs.setdefault(command, Run(keys.history_position(key)[0], now_ms))
+        self._links.setdefault(row.after, (command, row.before))
+
+    def leading_to(self, checkpoint: DocumentCheckpoint) -> Iterator[Command]:
+        """Yield the commands whose effects a checkpoint contains, newest first."""
+        mark = checkpoint.chain[:CHAIN_MARK_BYTES]
+        while mark in self._links:
+            command, mark = self._links[mark]
+            yield command
+
+
+@dataclass(slots=True)
+class Holding:
+    """The data of one document on one disk.
+
+    state: the commands that its checkpoints contain.
+    history: the commands that have a history row.
+    log: the commands in log entries.
+    checkpoints: its checkpoints, except those of unfinished snapshots and splits.
+    """
+
+    state: set[Command] = field(default_factory=set)
+    history: set[Command] = field(default_factory=set)
+    log: set[Command] = field(default_factory=set)
+    checkpoints: list[DocumentCheckpoint] = field(default_factory=list)
+
+    @property
+    def files(self) -> set[str]:
+        """The large files that the newest checkpoint references."""
+        newest = max(self.checkpoints, key=lambda each: (each.epoch, each.index), default=None)
+        return set() if newest is None else set(files_of(newest.state))
+
+
+class Holdings:
+    """The contents of a disk, by document. The disk must not change while this is in use.
+
+    own: whether to count only the data that the node could use. Otherwise a corrupt value counts as its original, because a
+    node cannot know of corruption before it reads the value, and every log entry counts.
+    """
+
+    def __init__(self, disk: Disk, *, own: bool) -> None:
+        self._disk = disk
+        self._own = own
+
+    def of(self, document: DocumentId, applied: Applied) -> Holding:
+        """Return the data of a document."""
+        found, stored_under = Holding(), set()
+        for key in self._checkpoints.get(document, ()):
+            if body := self._body(Family.RECORDS, key):
+                found.checkpoints.append(decode_record(body))
+                found.state.update(applied.leading_to(found.checkpoints[-1]))
+                stored_under.add(key[:_STORAGE_BYTES])
+        for key in self._rows.get(document, ()):
+            if body := self._body(Family.HISTORY, key):
+                row = decode_row(body[keys.HISTORY_COUNT_BYTES :])
+                found.history.add(Command(row.log_index, row.now_ms, row.seed))
+                stored_under.add(key[:_STORAGE_BYTES])
+        # A log keeps the entries of documents that a split has moved away, but nothing replays them.
+        entries = self._entries.get(document, ())
+        found.log = {command for storage, command in entries if storage in stored_under or not self._own}
+        return found
+
+    def has_file(self, hash: str) -> bool:
+        """Whether the disk has a complete large file."""
+        return bool(self._body(Family.BUNDLES, keys.file_whole(hash)))
+
+    @property
+    def documents(self) -> list[DocumentId]:
+        """The documents that have a checkpoint."""
+        return list(self._checkpoints)
+
+    @cached_property
+    def _checkpoints(self) -> dict[DocumentId, list[bytes]]:
+        found: dict[DocumentId, list[bytes]] = {}
+        current: dict[bytes, bytes] = {}
+        for key in self._disk.keys(Family.RECORDS):
+            storage = key[:_STORAGE_BYTES]
+            if storage not in current:
+                generation = self._body(Family.META, keys.shard_meta(ShardId(int.from_bytes(storage)), keys.SHARD_GENERATION))
+                current[storage] = storage + (generation or bytes(_GENERATION_BYTES))
+            if key.startswith(current[storage]):
+                found.setdefault(document_in(Family.RECORDS, key), []).append(key)
+        return found
+
+    @cached_property
+    def _rows(self) -> dict[DocumentId, list[bytes]]:
+        found: dict[DocumentId, list[bytes]] = {}
+        for key in self._disk.keys(Family.HISTORY):
+            found.setdefault(document_in(Family.HISTORY, key), []).append(key)
+        return found
+
+    @cached_property
+    def _entries(self) -> dict[DocumentId, list[tuple[bytes, Command]]]:
+        found: dict[DocumentId, list[tuple[bytes, Command]]] = {}
+        for key in self._disk.keys(Family.LOG):
+            if entry := entry_in(self._body(Family.LOG, key)):
+                command = Command(keys.log_entry_index(key), entry.now_ms, entry.seed)
+                for each in entry.commands:
+                    found.setdefault(DocumentId(each.space, each.key), []).append((key[:_STORAGE_BYTES], command))
+        return found
+
+    def _body(self, family: Family, key: bytes) -> bytes:
+        value = self._disk.peek(family, key)
+        if value is None:
+            return b""
+        return intact(family, key, value) or (
+            b"" if self._own else intact(family, key, self._disk.rotten.get((family, key), b""))
+        )
+
+
+def intact(family: Family, key: bytes, value: bytes) -> bytes:
+    """Return the body of a stored value, or b"" if it is corrupt."""
+    try:
+        return keys.unseal(family, key, value)
+    except StorageDamaged:
+        return b""
+
+
+def entry_in(body: bytes) -> Entry | None:
+    """Decode the body of a log value. Returns None for a split or an entry of Raft's own."""
+    payload = body[_TERM_BYTES:]
+    return decode_entry(payload) if payload and payload[0] not in (TAG, SPLIT_MARK) else None
+
+
+def document_in(family: Family, key: bytes) -> DocumentId:
+    """Return the document in the key of a checkpoint or a history row."""
+    name = key[_STORAGE_BYTES:]
+    return keys.history_document_of(name) if family is Family.HISTORY else keys.document_of(name[_GENERATION_BYTES:])
