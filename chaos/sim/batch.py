@@ -13,9 +13,9 @@ from itertools import islice
 
 from chaos.sim.aimed.draw import AIMED_MARKS, draw_aimed
 from chaos.sim.coverage import DISASTER_MARKS, MARKS
-from chaos.sim.disasters.draw import draw_composed, draw_disasters, draw_episode
+from chaos.sim.disasters.draw import draw_composed, draw_custody, draw_disasters, draw_episode
 from chaos.sim.disasters.episodes import EPISODES
-from chaos.sim.disasters.plan import Action
+from chaos.sim.disasters.plan import CUSTODY_ACTIONS, Action
 from chaos.sim.large.draw import LARGE_MARKS, draw_growth, draw_large, draw_maintenance
 from chaos.sim.privacy.draw import draw_privacy
 from chaos.sim.privacy.paths import PAIRS
@@ -55,7 +55,10 @@ class Suite:
 
 ORDINARY = Suite(draw, "", tuple(MARKS))
 DISASTERS = Suite(draw_disasters, "--disasters", DISASTER_MARKS)
-COMPOSED = Suite(draw_composed, "--composed", ("recoveries", "restores", "sources_lost", *[action.mark for action in Action]))
+_STEP_MARKS = [action.mark for action in Action if action not in CUSTODY_ACTIONS]
+COMPOSED = Suite(draw_composed, "--composed", ("recoveries", "restores", "sources_lost", *_STEP_MARKS))
+_CUSTODY_MARKS = ("deletions_judged", "retired_copies_expired", "retired_copies_given_up", "retired_copies_kept")
+CUSTODY = Suite(draw_custody, "--custody", (*_CUSTODY_MARKS, *[action.mark for action in CUSTODY_ACTIONS]))
 AIMED = Suite(draw_aimed, "--aimed", AIMED_MARKS)
 LARGE = Suite(draw_large, "--large", LARGE_MARKS)
 PRIVACY = Suite(draw_privacy, "--privacy", PAIRS, exhaustive=True)

@@ -29,6 +29,9 @@ Disasters = Annotated[
 Composed = Annotated[
     bool, typer.Option("--composed", help="Run the composed suite, which builds disasters from random small actions.")
 ]
+Custody = Annotated[
+    bool, typer.Option("--custody", help="Run the custody suite, which loses nodes while replicas are being retired.")
+]
 Privacy = Annotated[
     bool,
     typer.Option(
@@ -65,6 +68,7 @@ def sim(
     jobs: Jobs = 2,
     disasters: Disasters = False,
     composed: Composed = False,
+    custody: Custody = False,
     episode: Episode = "",
     privacy: Privacy = False,
     large: Large = False,
@@ -79,7 +83,8 @@ def sim(
     With --disasters, a majority or the whole cluster is destroyed, a command halts replicas, or the archive is replaced. A
     simulated operator follows the advice of `moot status`, and no recovery command may lose more data than it announces.
     --episode runs one short, scripted disaster or maintenance task. --composed builds disasters from random small actions on an
-    idle cluster, and plans restores from many states of its archive.
+    idle cluster, and plans restores from many states of its archive. --custody loses nodes during moves and splits, and
+    checks that retired copies are neither destroyed early nor kept forever.
 
     With --privacy, each seed runs twice with different hidden values, and a viewer must receive identical bytes. Together, the
     seeds must cover every scripted action in every circumstance of the viewer, such as watching live, being out of flow-control
@@ -103,6 +108,7 @@ def sim(
         "--episode": episode,
         "--disasters": disasters,
         "--composed": composed,
+        "--custody": custody,
         "--privacy": privacy,
         "--large": large,
         "--aimed": aimed,
@@ -120,7 +126,7 @@ def sim(
         raise WrongUsage(
             "--only and --pdb apply only when repeating one run of a test file", next_step="add FILE::CLASS and --seed"
         )
-    suite = _suite(episode, disasters=disasters, composed=composed, privacy=privacy, large=large, aimed=aimed)
+    suite = _suite(episode, disasters=disasters, composed=composed, custody=custody, privacy=privacy, large=large, aimed=aimed)
     if seed is not None:
         return _one(seed, suite)
     from chaos.sim.batch import sweep
@@ -150,9 +156,13 @@ def sim(
     return Exit.NO if totals.failures or incomplete else Exit.DONE
 
 
-def _suite(episode: str, *, disasters: bool, composed: bool, privacy: bool, large: bool, aimed: bool) -> Suite:
-    from chaos.sim.batch import AIMED, COMPOSED, DISASTERS, LARGE, ORDINARY, PRIVACY, ROUTINES, SCRIPTED
+def _suite(episode: str, *, disasters: bool, composed: bool, custody: bool, privacy: bool, large: bool, aimed: bool) -> Suite:
+    from chaos.sim.batch import AIMED, COMPOSED, CUSTODY, DISASTERS, LARGE, ORDINARY, PRIVACY, ROUTINES, SCRIPTED
 
+    if custody and (aimed or disasters or composed or episode or privacy or large):
+        raise WrongUsage("--custody cannot be combined with another suite", next_step="omit one of the options")
+    if custody:
+        return CUSTODY
     if aimed and (disasters or composed or episode or privacy or large):
         raise WrongUsage("--aimed cannot be combined with another suite", next_step="omit one of the options")
     if aimed:
@@ -219,6 +229,7 @@ def shrink(
     mutant: Annotated[str, typer.Option("--mutant", help="Mutant to apply first (see `moot chaos mutants`).")] = "",
     disasters: Disasters = False,
     composed: Composed = False,
+    custody: Custody = False,
     episode: Episode = "",
     privacy: Privacy = False,
     large: Large = False,
@@ -241,7 +252,7 @@ def shrink(
 
     if mutant and mutant not in MUTANTS:
         raise WrongUsage(f"there is no mutant {mutant!r}", next_step="moot chaos mutants")
-    suite = _suite(episode, disasters=disasters, composed=composed, privacy=privacy, large=large, aimed=aimed)
+    suite = _suite(episode, disasters=disasters, composed=composed, custody=custody, privacy=privacy, large=large, aimed=aimed)
     if mutant and not suite.option:
         suite = MUTANTS[mutant].reach.suite
     scenario = suite.draw(seed)

@@ -15,6 +15,7 @@ admin.py               a node's AdminService, and the operator's connection to i
 strikes.py             injects the random disasters
 composer.py            performs the steps of a composed run
 stops.py               stops replicas during a composed run
+custody.py             the operator's decisions about retired copies
 episodes.py            the registry of episodes, and the basic ones
 ancestor_episodes.py   episodes in which a plan compares a position in a child's log with one in its parent's
 archive_episodes.py    episodes in which the archive keeps its ID but loses data

@@ -11,6 +11,7 @@ from functools import partial
 
 from chaos.checkers.disasters.restores import check_retention
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.custody import RetiredCopies
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
 from chaos.sim.disasters.plan import Action, Step
 from chaos.sim.disasters.stage import RETRY_S, Stage
@@ -46,6 +47,9 @@ class Composer:
         self._stops = stops = Stops(stage)
         self._lost: list[NodeId] = []
         """The destroyed nodes that no recovery has removed yet."""
+        self._stalled: set[NodeId] = set()
+        """The nodes that drop command history."""
+        copies = RetiredCopies(stage.world)
         self._actions: dict[Action, Callable[[random.Random], Awaitable[object]]] = {
             Action.WRITE: self._write,
             Action.PAY: self._pay,
@@ -71,6 +75,11 @@ class Composer:
             Action.STRAND: self._strand,
             Action.INTERRUPT: self._interrupt,
             Action.LOSE_SOURCE: self._lose_source,
+            Action.RECONNECT: self._reconnect,
+            Action.STALL_HISTORY: self._stall_history,
+            Action.LOSE_NODE: self._lose_node,
+            Action.GIVE_UP: copies.give_up,
+            Action.KEEP: copies.keep,
         }
 
     async def play(self, steps: tuple[Step, ...]) -> None:
@@ -88,6 +97,7 @@ class Composer:
         stage.end_partitions()
         stage.resume_uploads(*world.names)
         self._stops.allow_rebuilds()
+        stage.restart(*sorted(self._stalled))
 
     async def _perform(self, step: Step) -> None:
         try:
@@ -164,6 +174,19 @@ class Composer:
         holders = [name for name in _holders(source.choice(await self._leaders())) if name in self._reachable]
         if len(holders) > 2 and not self._stage.traffic.avoided:
             self._stage.partition(source.choice(holders))
+
+    async def _reconnect(self, source: random.Random) -> None:
+        self._stage.end_partitions()
+        await self._stage.housekeep()
+
+    async def _stall_history(self, source: random.Random) -> None:
+        for name in self._reachable:
+            self._stage.ignore_history(name)
+            self._stalled.add(name)
+
+    async def _lose_node(self, source: random.Random) -> None:
+        holders = [name for name in _holders(source.choice(await self._leaders())) if name in self._reachable]
+        self._lose([source.choice(holders)])
 
     async def _hold(self, source: random.Random) -> None:
         if replicas := self._replicas:

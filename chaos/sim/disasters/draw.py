@@ -81,6 +81,15 @@ STOPPING = 0.5
 """The fraction of composed seeds that stop replicas."""
 SYSTEM_STOPPING = 0.25
 """The fraction of those seeds that also stop replicas of the system shard."""
+RETIREMENTS = {Action.MOVE: 5, Action.SPLIT: 3, Action.CUT_OFF: 2, Action.STALL_HISTORY: 2, Action.RECONNECT: 1}
+"""The weights of the actions that precede a loss in the custody suite."""
+LOSSES = (
+    (Action.LOSE_NODE,),
+    (Action.CUT_OFF, Action.WRITE, Action.CORRUPT_LOG, Action.RECONNECT),
+    (Action.CUT_OFF, Action.WRITE, Action.CORRUPT_DOCUMENT, Action.DESTROY, Action.RECOVER),
+    (Action.DESTROY, Action.RECOVER),
+)
+BRIEF_CUSTODY = Bound("core.replicas.custody", "KEPT_MS", 3_000)
 PINNED_WITHOUT_STOPS = frozenset({7870066, 7870072, 7870148, 7871067, 7871109, 7871120, 7873059})
 """The regression seeds that reach their bugs only if no replica is stopped."""
 
@@ -218,6 +227,24 @@ def _draw_actions(source: random.Random) -> Iterator[Action]:
     yield from preparations()
     yield from [*sometimes(Action.RELEASE, 0.7), Action.WAIT]
     yield from sometimes(Action.RESTORE, 0.15)
+
+
+def draw_custody(seed: int) -> Scenario:
+    """Generate a composed scenario that retires replicas while their successors are incomplete, and then loses nodes."""
+    source = Streams(seed).named("custody")
+    actions: list[Action] = []
+    for action in source.choices(list(RETIREMENTS), list(RETIREMENTS.values()), k=source.randint(1, 5)):
+        actions += [Action.WRITE, action]
+    actions += source.choice(LOSSES)
+    actions += source.choices((Action.WAIT, Action.WRITE, Action.KEEP, Action.GIVE_UP), (3, 2, 2, 1), k=source.randint(0, 5))
+    steps = tuple([Step(action, source.getrandbits(32)) for action in actions])
+    rules = replace(RULES, dead_after_ms=COMPOSED_DEAD_AFTER_MS)
+    plan = DisasterPlan((), rules, uses_archive=False, impatience=0.0, busy=False, steps=steps, checks_custody=True)
+    limits = resized(_plain_limits(), source.choice((4, 4, 5)))
+    limits = replace(limits, shards=1, every_entries=4, kept_entries=2, lagging_entries=2)
+    archive = ArchivePlan(ArchiveConfig(every_ms=100.0), 1.0, 0.0, (), restored=False, outlived=False)
+    bounds = (BRIEF_HISTORY_SEARCH, BRIEF_CUSTODY) if source.random() < 0.5 else (BRIEF_HISTORY_SEARCH,)
+    return Scenario(seed, limits, 0, (), (), sites=False, archive=archive, bounds=bounds, disasters=plan)
 
 
 def _plain_limits() -> Limits:

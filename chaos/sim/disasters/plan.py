@@ -172,11 +172,20 @@ class Action(Enum):
     STRAND = "a shard's followers become learners, and its only voter is destroyed"
     INTERRUPT = "a recovery is interrupted, or a node restarts during it"
     LOSE_SOURCE = "a recovery's source is destroyed once another node has a reserve"
+    RECONNECT = "all partitions end"
+    STALL_HISTORY = "nodes drop the command history that members send them, until they restart"
+    LOSE_NODE = "one of a shard's nodes is destroyed"
+    GIVE_UP = "the operator gives up a retired copy"
+    KEEP = "the operator postpones the expiry of a retired copy"
 
     @property
     def mark(self) -> str:
         """The coverage mark that counts the completed steps with this action."""
         return f"steps_{self.name.lower()}"
+
+
+CUSTODY_ACTIONS = (Action.RECONNECT, Action.STALL_HISTORY, Action.LOSE_NODE, Action.GIVE_UP, Action.KEEP)
+"""The actions that only the custody suite draws."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +209,7 @@ class DisasterPlan:
     repair_ms: the run fails if the cluster is still unhealthy this long after a disaster.
     steps: the steps of a composed run (`composer.py`).
     repaired: whether the operator repairs the cluster after those steps. Otherwise only the archive is checked.
+    checks_custody: whether the run checks that all retired copies go in the end, instead of planning restores.
     """
 
     disasters: tuple[Disaster, ...]
@@ -210,3 +220,4 @@ class DisasterPlan:
     repair_ms: float = 60_000.0
     steps: tuple[Step, ...] = ()
     repaired: bool = True
+    checks_custody: bool = False

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from chaos.checkers.disasters.restores import check_restores
 from chaos.checkers.violation import Violation
 from chaos.sim.disasters.composer import Composer
+from chaos.sim.disasters.custody import RetiredCopies
 from chaos.sim.disasters.episodes import EPISODES
 from chaos.sim.disasters.operator import DisasterOperator
 from chaos.sim.disasters.plan import Scripted
@@ -49,7 +50,8 @@ class _Phases:
         world.loop.begin(operator.watch())
         if world.plan.steps:
             await Composer(Stage(world, self._traffic, operator), operator, strikes).play(world.plan.steps)
-            check_restores(world)
+            if not world.plan.checks_custody:
+                check_restores(world)
             if not world.plan.repaired:
                 return
             operator.present, operator.impatience = True, world.plan.impatience
@@ -66,7 +68,10 @@ class _Phases:
         await self._repaired()
         self._traffic.stop()
         await self._audit()
-        world.targets.check()
+        if world.plan.checks_custody:
+            await RetiredCopies(world).settle()
+        else:
+            world.targets.check()
 
     async def _play(self, episode: str) -> None:
         world, operator, traffic = self._world, self._operator, self._traffic

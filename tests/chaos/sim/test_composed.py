@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from chaos.sim.batch import COMPOSED
+from chaos.sim.batch import COMPOSED, CUSTODY
 from chaos.sim.disasters.draw import STOPS, draw_without_stops
 from chaos.sim.disasters.operator import DisasterOperator
 from chaos.sim.disasters.plan import Action
@@ -22,7 +22,8 @@ FRESH_SEEDS = 20
 
 
 def test_the_seeds_draw_every_action():
-    assert {step.action for seed in range(30) for step in COMPOSED.draw(seed).disasters.steps} == set(Action)
+    scenarios = [suite.draw(seed) for suite in (COMPOSED, CUSTODY) for seed in range(30)]
+    assert {step.action for scenario in scenarios for step in scenario.disasters.steps} == set(Action)
 
 
 def test_many_seeds_stop_a_replica_before_a_split_and_a_loss():
