@@ -234,6 +234,12 @@ class SimulatedNode:
         for frame in (frames.pack_bulk if lane is Lane.BULK else frames.pack_raft)(list(items)):
             self.core.on_frame(sender, lane, frame, self.world.now_ms)
 
+    def ignore(self, kind: type, which: Callable[[Any], bool] = lambda item: True) -> None:
+        """Drop these items from peers until the next restart."""
+        rows = self.core._inbox.rows
+        row = rows[kind]
+        rows[kind] = row._replace(handle=lambda peer, item, now: which(item) or row.handle(peer, item, now))
+
     @property
     def unsynced_batches(self) -> int:
         return self.engine.unsynced_batches

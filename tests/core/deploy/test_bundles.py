@@ -20,7 +20,6 @@ from cluster.shard.messages.ready import BundleReply, ReadyBuilder
 from cluster.storage.bundles import BundleStore, bundle_hash
 from cluster.storage.engine import Family
 from cluster.storage.memory import MemoryEngine
-from tests.core.replicas.test_splits import ignore
 from tests.core.tally import BUNDLE
 from tests.core.world import SHORT_LOGS, tallies
 
@@ -97,7 +96,7 @@ def test_code_outlives_the_only_node_that_has_applied_its_deployment() -> None:
     last = acking.core.replicas[SYSTEM_SHARD].raft.last_index
     acking.crash(lose_unsynced=False)
     late.boot()
-    ignore(late, BundleReply, lambda item: leader.up)
+    late.ignore(BundleReply, lambda item: leader.up)
     client.deploy("other", BUNDLE)
     leader.crash()
     world.run(7_000)  # old logs are cut

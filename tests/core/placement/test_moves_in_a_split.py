@@ -6,7 +6,7 @@ from cluster.ids import NodeId
 from cluster.placement.move import Action
 from cluster.session.operations import Kind
 from cluster.shard.messages.ready import InviteItem
-from tests.core.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT, ignore
+from tests.core.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT
 from tests.core.world import SHORT_LOGS, SimulatedNode, World, tallies
 
 SPARE = NodeId("n4")
@@ -38,7 +38,7 @@ def moves(world: World, leader: SimulatedNode, leaving: SimulatedNode) -> bool:
 def test_a_voter_that_has_not_applied_a_split_stays_until_the_new_shard_is_safe() -> None:
     """Its log and its copies were erased. Then the documents that left were lost with one node."""
     world, leader, slow, away = split_at_the_leader_alone()
-    ignore(slow, InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
+    slow.ignore(InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
     moves(world, leader, slow)
     leader.crash()
     del slow.core._splits._copy

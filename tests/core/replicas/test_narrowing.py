@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from unittest.mock import patch
-
 import pytest
 
 from cluster.core.node_metadata import Phase
-from cluster.core.replicas.reserves import Reserves
+from cluster.core.replicas.narrowing import PATIENT_ROUNDS
 from cluster.ids import NodeId
 from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
-from cluster.shard.messages.ready import CopyReply, InviteItem
+from cluster.shard.messages.copies import CopyReply
+from cluster.storage import keys
 from tests.core.moving import step_of
-from tests.core.replicas.test_splits import AT, CHILD, KEYS, PARENT, STAYS, ignore, split, started
+from tests.core.replicas.test_splits import AT, CHILD, KEYS, PARENT, STAYS, split, started
 from tests.core.world import SHORT_LOGS, SimulatedNode, World, tallies
 
 pytestmark = pytest.mark.slow
@@ -30,7 +29,7 @@ def returned(*, is_confirmed: bool) -> tuple[World, SimulatedNode]:
         assert client.insist(Kind.SEND, STAYS, "add", {"amount": amount}).failure is None
     late.boot()
     if not is_confirmed:
-        ignore(late, CopyReply, lambda _: True)
+        late.ignore(CopyReply)
     return world, late
 
 
@@ -39,7 +38,7 @@ def is_narrowed(node: SimulatedNode) -> bool:
 
 
 def phase(node: SimulatedNode) -> Phase | None:
-    aside = node.core._held.aside.get(PARENT)
+    aside = node.core._held.aside.get(keys.aside(PARENT))
     return None if aside is None else aside.phase
 
 
@@ -64,12 +63,11 @@ def test_a_reserve_is_kept_until_the_child_confirms_its_copies() -> None:
 def test_a_copy_that_fills_the_disk_makes_way_for_the_snapshot(full_at: Phase) -> None:
     world, late = returned(is_confirmed=True)
     is_deaf = True
-    ignore(late, CopyReply, lambda _: is_deaf)
+    late.ignore(CopyReply, lambda _: is_deaf)
     world.run_until(lambda: phase(late) is full_at)
     late.core.set_room("the disk is full", world.now_ms)
     is_deaf = full_at is Phase.LEAVING
     world.run_until(lambda: phase(late) is None and PARENT in late.core.replicas, 4_000)
-    assert not late.core._lifecycle._aside._faults
     late.core.set_room("", world.now_ms)
     world.run(5_000)
     assert phase(late) is None
@@ -98,7 +96,7 @@ def test_a_learner_soon_applies_an_ordinary_split_without_a_copy() -> None:
 def test_a_learner_of_an_idle_shard_applies_the_split_after_its_copy() -> None:
     """The leader has sent the commit index once, and does not know that the replica was reopened."""
     world, learner = with_learner()
-    ignore(learner, CopyReply, lambda _: True)
+    learner.ignore(CopyReply)
     world.tell_system("split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: phase(learner) is Phase.ASIDE, 30_000)
     world.run_until(lambda: is_narrowed(learner), 5_000)
@@ -106,11 +104,11 @@ def test_a_learner_of_an_idle_shard_applies_the_split_after_its_copy() -> None:
 
 def test_a_halted_replica_needs_no_new_copy_for_the_entries_after_the_split() -> None:
     world, learner = with_learner()
-    ignore(learner, CopyReply, lambda _: True)
+    learner.ignore(CopyReply)
     narrowing = learner.core._splits._narrowing
     world.tell_system("split", {"shard": PARENT, "at": AT})
     world.run_until(lambda: PARENT in narrowing._waiting)
-    narrowing._waiting[PARENT].starting_rounds = 0
+    narrowing._waiting[PARENT].rounds = PATIENT_ROUNDS
     world.run_until(lambda: phase(learner) is Phase.ASIDE and PARENT in learner.core.replicas)
     replica = learner.core.replicas[PARENT]
     replica.health = replica.health.after(HealthEvent.APPLY_FAILED, "halted by the test")
@@ -118,7 +116,7 @@ def test_a_halted_replica_needs_no_new_copy_for_the_entries_after_the_split() ->
     assert world.client("n1").insist(Kind.SEND, STAYS, "add", {"amount": 1}).failure is None
     world.run_until(lambda: replica.raft.last_index > copied)
     assert not is_narrowed(learner)
-    assert narrowing.may_narrow(replica, AT)
+    assert narrowing.may_drop(replica, AT)
 
 
 def lose_log(world: World, node: SimulatedNode) -> None:
@@ -133,7 +131,7 @@ def test_a_lost_replica_on_a_full_disk_is_erased_once_the_voters_confirm_their_c
     client.decide("require", protocol=4)
     node = world.others(world.leader_of(PARENT))[0]
     is_deaf = True
-    ignore(node, CopyReply, lambda _: is_deaf)
+    node.ignore(CopyReply, lambda _: is_deaf)
     lose_log(world, node)
     world.run_until(lambda: phase(node) is full_at)
     node.core.set_room("the disk is full", world.now_ms)
@@ -144,26 +142,3 @@ def test_a_lost_replica_on_a_full_disk_is_erased_once_the_voters_confirm_their_c
     node.core.set_room("", world.now_ms)
     world.run_until(lambda: PARENT not in node.core._held.lost or phase(node) is not None)
     assert phase(node) is None
-
-
-def test_a_corrupt_lost_replica_stays_beside_a_reserve_until_the_voters_confirm_their_copies() -> None:
-    world, client = started()
-    client.decide("require", protocol=4)
-    node = world.others(world.leader_of(PARENT))[0]
-    is_deaf = True
-    ignore(node, CopyReply, lambda _: is_deaf)
-    ignore(node, InviteItem, lambda _: PARENT in node.core._held.lost and node.core._held.lost[PARENT].lost > 3 and is_paused)
-    is_paused = True
-    lose_log(world, node)
-    with patch.object(Reserves, "_is_rebuilt", return_value=False):
-        world.run_until(lambda: PARENT not in node.core._held.lost and phase(node) is Phase.ASIDE)
-    lose_log(world, node)
-    world.run_until(lambda: PARENT in node.core._held.lost)
-    lost_logs = node.core._lost_logs
-    lost_logs.found_unreadable(PARENT, lost_logs.salvage(PARENT), "corrupted by the test")
-    is_paused = False
-    world.run(4_000)
-    assert len(node.core._lifecycle._survivors.copies(PARENT)) == 2
-    assert PARENT not in node.core.replicas
-    is_deaf = False
-    world.run_until(lambda: PARENT not in node.core._held.lost)

@@ -12,7 +12,7 @@ from cluster.session.operations import Kind
 from cluster.shard.messages.ready import InviteItem, MetadataReply, RaftItem, SnapshotOpening
 from cluster.shard.split import is_unconfirmed
 from tests.core.recoveries import planned, recover, recovered_epoch
-from tests.core.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT, STAYS, ignore, split_at_one_node
+from tests.core.replicas.test_splits import AT, CHILD, KEYS, LEAVES, PARENT, STAYS, split_at_one_node
 from tests.core.world import SHORT_LOGS, SimulatedNode, World, failure_of, tallies
 
 pytestmark = pytest.mark.slow
@@ -30,7 +30,7 @@ def has_skipped(node: SimulatedNode) -> bool:
 def skip(world: World, leader: SimulatedNode, late: SimulatedNode, *, damaged: bool = False) -> None:
     """A voter comes back, and gets the old shard by snapshot. The state of the new one is slow to come."""
     late.boot()
-    ignore(late, InviteItem, lambda item: leader.up)
+    late.ignore(InviteItem, lambda item: leader.up)
     if damaged:
         damage(late)
     world.run_until(lambda: has_skipped(late))
@@ -99,13 +99,13 @@ def bereft_behind_a_split(*, planned_there: bool = True, reserve: bool = False) 
     late.crash()
     split_at_one_node(world, leader, acking)
     late.boot()
-    ignore(late, InviteItem, lambda item: leader.up)
+    late.ignore(InviteItem, lambda item: leader.up)
     if planned_there:
         world.run_until(lambda: late.core.metadata.current.shard_map.splits)
     else:
-        ignore(late, MetadataReply, lambda item: leader.up)
+        late.ignore(MetadataReply, lambda item: leader.up)
         for kind in (SnapshotOpening, RaftItem):
-            ignore(late, kind, lambda item: leader.up and item.shard == SYSTEM_SHARD)
+            late.ignore(kind, lambda item: leader.up and item.shard == SYSTEM_SHARD)
     world.run_until(lambda: has_skipped(late))
     if not reserve:
         late.core._lifecycle._aside.erase(PARENT)

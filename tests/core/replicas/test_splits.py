@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
-from typing import Any
 
 import msgspec
 import pytest
@@ -405,12 +403,6 @@ def test_a_voter_that_skipped_the_split_by_snapshot_gets_its_replica_when_its_vo
     assert late.core.replicas[PARENT].raft.snapshot.index > stands.core.replicas[CHILD].raft.snapshot.index
 
 
-def ignore(node: SimulatedNode, kind: type, which: Callable[[Any], bool]) -> None:
-    """Until it is started again, a node takes no notice of these items."""
-    row = node.core._inbox.rows[kind]
-    node.core._inbox.rows[kind] = row._replace(handle=lambda peer, item, now: which(item) or row.handle(peer, item, now))
-
-
 def test_a_node_takes_no_invitation_to_a_part_of_a_shard_that_it_opens_in_the_next_turn() -> None:
     """It then had that part twice, and ended when its log came to the second split."""
     world, _ = started()
@@ -436,11 +428,11 @@ def test_a_voter_that_has_only_the_upper_half_of_a_shard_gets_the_lower_when_its
     for amount in range(60):
         assert client.insist(Kind.SEND, STAYS, "add", {"amount": amount}).failure is None
     late.boot()
-    ignore(late, InviteItem, lambda item: item.shard.shard == CHILD)
+    late.ignore(InviteItem, lambda item: item.shard.shard == CHILD)
     world.run_until(lambda: late.core.replicas[PARENT].cache.interval[1] == AT)
     divides = leader.core.replicas[CHILD]
     assert divides.leads
-    ignore(other, RaftItem, lambda item: item.shard == CHILD and divides.cache.interval[1] == above)
+    other.ignore(RaftItem, lambda item: item.shard == CHILD and divides.cache.interval[1] == above)
     for key in KEYS:
         assert client.insist(Kind.SEND, key, "add", {"amount": 7}).failure is None
     before = {key: client.result(Kind.READ, key) for key in KEYS}
@@ -518,13 +510,13 @@ def test_a_new_shard_outlives_the_only_node_that_has_applied_the_split(cut_by: s
     written = split_at_one_node(world, leader, acking)
     last = acking.core.replicas[PARENT].raft.last_index
     late.boot()
-    ignore(late, InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
+    late.ignore(InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
     for _ in range(60):
         client.result(Kind.SEND, STAYS, "add", {"amount": 1})
     assert late.core.replicas[PARENT].applied > last + 2 * SHORT_LOGS.every_entries
     if cut_by == "the leader":
         acking.boot()
-        ignore(acking, InviteItem, lambda item: leader.up)
+        acking.ignore(InviteItem, lambda item: leader.up)
         world.run_until(lambda: acking.core.replicas[PARENT].applied > last)
     leader.crash()
     if not acking.up:
@@ -546,9 +538,9 @@ def test_a_node_that_knows_no_decisions_keeps_the_log_behind_a_split() -> None:
     written = split_at_one_node(world, leader, acking)
     late.boot()
     for kind in (InviteItem, MetadataReply):
-        ignore(late, kind, lambda item: leader.up)
-    ignore(late, SnapshotOpening, lambda item: leader.up and item.shard == SYSTEM_SHARD)
-    ignore(late, RaftItem, lambda item: leader.up and item.shard == SYSTEM_SHARD)
+        late.ignore(kind, lambda item: leader.up)
+    late.ignore(SnapshotOpening, lambda item: leader.up and item.shard == SYSTEM_SHARD)
+    late.ignore(RaftItem, lambda item: leader.up and item.shard == SYSTEM_SHARD)
     client = world.client(leader.name)
     for _ in range(60):
         client.result(Kind.SEND, STAYS, "add", {"amount": 1})
@@ -570,7 +562,7 @@ def test_no_replica_leaves_a_split_shard_before_the_new_one_is_safe(moves: str) 
     late.crash()
     written = split_at_one_node(world, leader, acking)
     late.boot()
-    ignore(late, InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
+    late.ignore(InviteItem, lambda item: leader.up)  # the state of the new shard is slow to come
     world.client(leader.name).result(Kind.SEND, STAYS, "add", {"amount": 1})
     leaving = acking if moves == "the voter with the entry" else late
     for _ in range(20):

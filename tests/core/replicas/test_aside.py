@@ -1,4 +1,4 @@
-"""Tests for reserves: the other survivors of a recovery stay on disk while the recovered shard has only one replica."""
+"""Tests that retired copies stay usable for a recovery while they are in place, aside, or on their way."""
 
 from __future__ import annotations
 
@@ -10,15 +10,14 @@ from unittest.mock import Mock
 import pytest
 
 from chaos.sim.bare_admin import run_command
-from cluster.core.node_metadata import Held, Phase
-from cluster.core.replicas.reserves import Reserves
+from cluster.core.node_metadata import Phase
+from cluster.core.replicas.custody import Custody
+from cluster.core.replicas.labels import labels_of
 from cluster.core.replicas.splits import SplitExecutor
-from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, Term
+from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId
 from cluster.overview.recovery import RecoveryInterrupted
-from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
 from cluster.shardmap.hashing import HASH_SPACE
-from cluster.shardmap.map import MapState, Placement, Shard, ShardMap
 from cluster.storage import keys, shard_copy
 from cluster.storage.engine import Batch, Family
 from cluster.storage.rocks import RocksEngine
@@ -40,12 +39,12 @@ def numbers(world: World, node: str) -> list[int]:
     return json.loads(world.client(node).insist(Kind.READ, KEY).payload)["numbers"]
 
 
-def has_reserve(world: World) -> bool:
+def has_retired_copy(world: World) -> bool:
     return SHARD in world.nodes[NodeId("n1")].core.recovery.reserved
 
 
 def phase(world: World) -> Phase | None:
-    aside = world.nodes[NodeId("n1")].core._held.aside.get(SHARD)
+    aside = world.nodes[NodeId("n1")].core._held.aside.get(keys.aside(SHARD))
     return None if aside is None else aside.phase
 
 
@@ -54,18 +53,18 @@ def has_keys_aside(world: World) -> bool:
 
 
 def recovered(nodes: int = 5) -> World:
-    """The shard continues on n2, and has acknowledged a second number there. n1 has a reserve with the first one."""
+    """The shard continues on n2, and has acknowledged a second number there. n1 has a retired copy with the first one."""
     world, _ = tallies(KEY, nodes=nodes, shards=1, replication_factor=5, registry=True)
     add(world, "n1", 1)
     world.run(2_000)
     lose(world, *LOST)
     assert {each.source for each in recover(world, *LOST).shards if each.shard == SHARD} == {"n2"}
     add(world, "n2", 2)
-    world.run_until(lambda: has_reserve(world))
+    world.run_until(lambda: has_retired_copy(world))
     return world
 
 
-def test_a_second_recovery_continues_from_a_reserve_in_a_new_line_and_says_what_is_lost() -> None:
+def test_a_second_recovery_continues_from_a_retired_copy_in_a_new_line_and_says_what_is_lost() -> None:
     world = recovered()
     lost_line = replica_at(world, "n2").raft.configuration.lineage.line
     node = world.nodes[NodeId("n1")]
@@ -81,37 +80,26 @@ def test_a_second_recovery_continues_from_a_reserve_in_a_new_line_and_says_what_
     assert replica_at(world, "n1").raft.configuration.lineage.line > lost_line
 
 
-def test_a_reserve_is_erased_when_the_shard_has_a_second_voter_elsewhere() -> None:
-    world = recovered(nodes=7)
-    world.run(3_000)
-    assert has_reserve(world)
-    move(world, None, "n6")
-    world.run_until(lambda: not has_reserve(world))
+def test_a_retired_copy_is_destroyed_when_the_recovered_shard_is_fully_replicated_elsewhere() -> None:
+    world = recovered(nodes=9)
+    for joining in ("n6", "n7", "n8", "n9"):
+        world.run(2_500)
+        assert has_retired_copy(world)
+        move(world, None, joining)
+    world.run_until(lambda: not has_retired_copy(world))
     assert SHARD in world.nodes[NodeId("n1")].core._held.erased_at
 
 
-@pytest.mark.parametrize(("confirmed", "is_erased"), [({3}, False), ({1, 3}, True)])
-def test_a_reserve_of_a_shard_that_the_map_has_lost_waits_for_the_owner_of_its_first_hashes(confirmed, is_erased) -> None:
-    """After a recovery of shard 0, the map lists shard 3 again, but not its parent, shard 2."""
-    voters = Placement(1, "n2"), Placement(2, "n3")
-    shards = Shard(0, 0, 0, 1, voters), Shard(1, 0, 200, 1, voters), Shard(3, 200, HASH_SPACE, 1, voters)
-    context = Mock(barred=set(), router=Mock(map=ShardMap(MapState(1, 9, shards))))
-    reserve = Held(Shard(2, 100, HASH_SPACE, 1, ()), 0, 5, Configuration(()), 1, lost=5, reserve=True)
-    held = Mock(records={2: reserve}, reserves={2: reserve}, lost={}, aside={}, reserved=[reserve.shard])
-    Reserves(context, held, Mock(), Mock(is_confirmed=lambda shard: shard.shard in confirmed)).release()
-    assert held.erase_reserve.called == is_erased
-
-
-def test_a_new_replica_takes_the_place_of_a_reserve() -> None:
+def test_a_new_replica_takes_the_place_of_a_retired_copy() -> None:
     world = recovered()
     move(world, None, "n1")
-    world.run_until(lambda: not has_reserve(world))
+    world.run_until(lambda: not has_retired_copy(world))
     assert not has_keys_aside(world)
     assert numbers(world, "n1") == [0, 1, 2]
 
 
 def invited(monkeypatch: pytest.MonkeyPatch) -> World:
-    """n1 has begun to set its reserve aside, one value in each turn."""
+    """n1 has begun to set its retired copy aside, one value in each turn."""
     monkeypatch.setattr(shard_copy, "SLICE_BYTES", 1)
     world = recovered()
     step_of(world, None, "n1")
@@ -125,7 +113,7 @@ def restart(world: World) -> None:
     node.boot()
 
 
-def test_a_reserve_that_is_half_set_aside_is_still_usable(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_retired_copy_that_is_half_set_aside_is_still_usable(monkeypatch: pytest.MonkeyPatch) -> None:
     world = invited(monkeypatch)
     core = world.nodes[NodeId("n1")].core
     core.set_room("the disk is full", world.now_ms)
@@ -139,13 +127,15 @@ def test_a_reserve_that_is_half_set_aside_is_still_usable(monkeypatch: pytest.Mo
     assert not has_keys_aside(world)
 
 
-def test_a_reserve_survives_restarts_on_its_way_aside_and_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_retired_copy_survives_restarts_on_its_way_aside_and_back(monkeypatch: pytest.MonkeyPatch) -> None:
     world = invited(monkeypatch)
     node = world.nodes[NodeId("n1")]
     restart(world)
     world.run_until(lambda: SHARD in node.core.replicas)
     lose(world, "n2")
-    node.core.recovery.put_back(SHARD, (), world.now_ms)
+    while phase(world) is not Phase.RETURNING:
+        assert node.core.recovery.prepare_source(SHARD, (), world.now_ms)
+        world.run_until(lambda: phase(world) is Phase.RETURNING or not node.core.recovery.is_moving(SHARD))
     for _ in range(3):
         node.turn()
     assert any(shard_copy.copy_shard(node.engine, SHARD, SHARD)), "a part is back"
@@ -156,8 +146,8 @@ def test_a_reserve_survives_restarts_on_its_way_aside_and_back(monkeypatch: pyte
     assert not has_keys_aside(world)
 
 
-def test_a_newer_replica_that_is_corrupt_does_not_hide_a_reserve(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Reserves, "release", lambda reserves: None)
+def test_a_newer_replica_that_is_corrupt_does_not_hide_a_retired_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Custody, "is_covered", lambda *_, **__: False)
     world = recovered()
     step_of(world, None, "n1")
     core = world.nodes[NodeId("n1")].core
@@ -169,15 +159,21 @@ def test_a_newer_replica_that_is_corrupt_does_not_hide_a_reserve(monkeypatch: py
     assert numbers(world, "n1") == [0, 1]
 
 
+def duplicate(world: World) -> None:
+    replica = replica_at(world, "n1")
+    world.nodes[NodeId("n1")].core.custody._aside.copy_aside(replica, labels_of(replica), "a test")
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_replica_resumes_unchanged_after_it_is_copied_aside(restarts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Custody, "is_covered", lambda *_, **__: False)
     monkeypatch.setattr(shard_copy, "SLICE_BYTES", 1)
     world, _ = tallies(KEY, nodes=3, shards=1, registry=True)
     add(world, "n1", 1)
     world.run(500)
     lose(world, "n2", "n3")
     node, before = world.nodes[NodeId("n1")], replica_at(world, "n1")
-    node.core.recovery._reserves.preserve(SHARD, 1, Term(2_000_000))
+    duplicate(world)
     world.run_until(lambda: has_keys_aside(world))
     assert SHARD not in node.core.replicas
     if restarts:
@@ -185,7 +181,7 @@ def test_a_replica_resumes_unchanged_after_it_is_copied_aside(restarts: bool, mo
     world.run_until(lambda: SHARD in node.core.replicas and phase(world) is not Phase.LEAVING)
     world.run(1_500)
     assert replica_at(world, "n1").replica == before.replica
-    assert has_reserve(world) == has_keys_aside(world) == (not restarts)
+    assert has_retired_copy(world) == has_keys_aside(world) == (not restarts)
     recover(world, "n2", "n3")
     assert numbers(world, "n1") == [0, 1]
 
@@ -197,7 +193,7 @@ def test_the_copy_of_a_diverged_replica_is_marked_as_damaged_and_the_original_is
     lose(world, "n2", "n3")
     core = world.nodes[NodeId("n1")].core
     core.replicas[SHARD].found_diverged("it was outvoted", DocumentId("tally", KEY), core._turn)
-    core.recovery._reserves.preserve(SHARD, 1, Term(2_000_000))
+    duplicate(world)
     world.run_until(lambda: SHARD in core.replicas and phase(world) is Phase.ASIDE)
     (copy,) = core.recovery.survey(frozenset()).other_copies
     assert (copy.is_corrupt, copy.unwell) == (True, "it was outvoted")
@@ -214,7 +210,7 @@ class DrivenRocks(RocksEngine):
         pass
 
 
-def test_a_reserve_goes_aside_and_back_on_rocksdb(tmp_path: Path) -> None:
+def test_a_retired_copy_goes_aside_and_back_on_rocksdb(tmp_path: Path) -> None:
     world = recovered()
     node, batch = world.nodes[NodeId("n1")], Batch()
     node.crash(lose_unsynced=False)
@@ -236,8 +232,8 @@ def test_a_reserve_goes_aside_and_back_on_rocksdb(tmp_path: Path) -> None:
         assert not has_keys_aside(world)
 
 
-def test_a_reserve_beside_a_newer_replica_is_evidence_about_an_archive(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Reserves, "release", lambda reserves: None)
+def test_a_retired_copy_beside_a_newer_replica_is_evidence_about_an_archive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Custody, "is_covered", lambda *_, **__: False)
     world = recovered()
     move(world, None, "n1")
     assert world.nodes[NodeId("n1")].core.recovery.salvages()[SHARD].configuration.lineage.line == 0
@@ -270,10 +266,9 @@ def test_a_handover_is_found_without_scanning_the_replicas(restarts: bool, monke
     world.run_until(lambda: child in node.core.replicas)
     if restarts:
         restart(world)
-    reserves, replicas = node.core.recovery._reserves, node.core.replicas
+    held, replicas = node.core._held, node.core.replicas
     lookups = Mock(spec=["get", "__getitem__"], get=replicas.get, __getitem__=Mock(side_effect=replicas.get))
-    for owner in (reserves, node.core._held):
-        monkeypatch.setattr(owner, "_replicas", lookups)
-    assert set(filter(reserves.is_in_handover, replicas)) == {SHARD, child}
+    monkeypatch.setattr(held, "_replicas", lookups)
+    assert set(filter(held.is_in_handover, replicas)) == {SHARD, child}
     monkeypatch.undo()
-    world.run_until(lambda: not any(map(reserves.is_in_handover, replicas)))
+    world.run_until(lambda: not any(map(held.is_in_handover, replicas)))
