@@ -66,7 +66,10 @@ class Witnesses:
 
     def covering(self, shard: Shard, label: Label) -> set[NodeId]:
         """Return the nodes that have confirmed in this round that they cover a part."""
-        found = {node for node, reply in self._replies.get(label, {}).items() if reply.covers}
+        replies, own = self._replies.get(label, {}), self._context.node
+        if own in replies and replies[own].covers:  # it may have left service since, because the copy is its duplicate
+            self.on_query(own, replies.pop(own).query, 0.0)
+        found = {node for node, reply in replies.items() if reply.covers}
         # A voter of release 0.4 cannot compare labels. It counts only if all voters respond, and the shard has one timeline.
         older = {node for node, reply in self._older_replies(shard).items() if reply.has_history}
         is_unforked = not label.line and not any(recovered_replica(place.replica) for place in shard.replicas)
