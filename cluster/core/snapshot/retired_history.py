@@ -3,8 +3,8 @@
 A retired copy is in no configuration, so a replica learns of it from its `CopyQuery`. The replica turns to it only once the
 shard's members have stopped supplying rows. Progress is not stored, so a restart repeats the transfer.
 
-Invariant: like a member, a copy serves only a gap that it has applied in full, so it returns no row that an entry of the gap
-has erased.
+Invariant: the entries that a copy has not applied stay in the gap. The replica is then like one that had applied as much as the
+copy before it got a snapshot: an erasure in the rest of the gap deletes the copied rows when it arrives.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from cluster.core.context import CoreContext
 from cluster.core.snapshot.rate_limit import TokenBucket
 from cluster.errors import InvalidName, StorageDamaged
 from cluster.ids import LogIndex, NodeId, ShardId
+from cluster.placement.surveys import NO_GAP
 from cluster.shard.messages.copies import Label, RetiredHistoryChunk, RetiredHistoryPull
 from cluster.shard.persistence.snapshot import Lacking, read_history
 from cluster.shard.replica import ShardReplica
@@ -69,11 +70,7 @@ class RetiredHistory:
     def offer(self, replica: ShardReplica, node: NodeId, label: Label) -> bool:
         """Note a retired copy whose entries a replica has. Returns whether the replica has received all of its rows."""
         lacking = replica.stored.lacking
-        if (
-            lacking is None
-            or not label.is_intact
-            or not (lacking.first < label.index and lacking.last <= label.history_through)
-        ):
+        if lacking is None or not label.is_intact or lacking.first >= min(label.index, label.history_through):
             return False
         if self._sources.get(replica.id, (None,))[0] is not replica:
             self._sources[replica.id] = replica, {}
@@ -83,7 +80,7 @@ class RetiredHistory:
         if source.idle >= IDLE_OFFERS and not source.is_drained:
             is_current = source.pull is not None and (source.pull.first, source.pull.last) == (lacking.first, lacking.last)
             self._pull(replica, node, label, source, source.pull.after if source.pull and is_current else lacking.after)
-        return source.is_drained
+        return source.is_drained and min(lacking.last, label.index) <= label.history_through
 
     def _pull(self, replica: ShardReplica, node: NodeId, label: Label, source: _Source, after: bytes) -> None:
         lacking = replica.stored.lacking
@@ -114,7 +111,9 @@ class RetiredHistory:
             return
         source.pull, source.is_drained = None, True
         if _has_all_hashes(replica, pull.label) and not stored.ahead_of_log:
-            first, last = pull.label.history_gap
+            through = pull.label.history_through
+            gaps = [gap for gap in (pull.label.history_gap, (through, pull.last)) if gap[0] < gap[1]] or [NO_GAP]
+            first, last = min(gap[0] for gap in gaps), max(gap[1] for gap in gaps)
             stored.lack_only(LogIndex(first), LogIndex(last), turn)
         self._context.schedule.moved[replica.id] = None
 
