@@ -91,7 +91,8 @@ class Custody:
     def _collect(self, place: ShardId, record: Held, *, is_given_up: bool) -> bool:
         """Destroy the retired copy with this storage ID if the rule allows it. Returns whether it did."""
         shard = record.shard.shard
-        is_blocking = shard in self._held.lost or self._aside.is_moving(shard)
+        is_awaited = shard in self._held.lost or shard in self._held.narrowing or self._aside.is_moving(shard)
+        is_blocking = is_awaited and self._aside.lacks_room
         if not (is_given_up or self.is_covered(self._labels(place, record), is_blocking=is_blocking)):
             return False
         self._aside.destroy(place)
@@ -99,9 +100,9 @@ class Custody:
         return True
 
     def is_covered(self, labels: Iterable[Label], *, is_blocking: bool) -> bool:
-        """Whether this round's witnesses cover the labels. is_blocking: whether a replica is waiting for the data to go."""
+        """Whether this round's witnesses cover the labels. is_blocking: whether a full disk blocks a replica meanwhile."""
         wanted = self._replication_factor
-        if is_blocking and self._aside.lacks_room:
+        if is_blocking:
             wanted = wanted // 2 + 1
         covering = [self._witnesses.covering(*part) for part in self._witnesses.parts(labels)]
         return all(self._context.node in nodes or len(nodes) >= wanted for nodes in covering)

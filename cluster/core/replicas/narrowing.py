@@ -32,7 +32,7 @@ RETRY_ROUNDS = 60
 class _Waiting:
     """A replica that is waiting to drop the data with these labels.
 
-    rounds: the housekeeping rounds for which it has waited.
+    rounds: the housekeeping rounds for which it has waited. Negative if the disk was full, so that a copy is unlikely to fit.
     """
 
     replica: ReplicaId
@@ -61,22 +61,24 @@ class Narrowing:
         waiting.labels = labels
         self._held.narrowing[replica.id] = min(start, replica.cache.interval[1])
         self._witnesses.ask(labels)
-        return self._is_safe(replica, labels)
+        return self._is_safe(replica, waiting)
 
-    def _is_safe(self, replica: ShardReplica, labels: list[Label]) -> bool:
-        return self._aside.has_copy(replica, labels) or self._custody.is_covered(labels, is_blocking=True)
+    def _is_safe(self, replica: ShardReplica, waiting: _Waiting) -> bool:
+        labels, is_full = waiting.labels, self._aside.lacks_room or waiting.rounds < 0
+        return self._aside.has_copy(replica, labels) or self._custody.is_covered(labels, is_blocking=is_full)
 
     def end_round(self) -> None:
         """Copy aside the replicas that have waited in vain. Called by housekeeping, before it discards the responses."""
         for shard, waiting in list(self._waiting.items()):
             replica = self._context.replicas.get(shard)
+            if self._aside.lacks_room:
+                waiting.rounds = -RETRY_ROUNDS
             if replica is None and self._held.records[shard].replica == waiting.replica:
                 if shard in self._held.suspended and self._aside.lacks_room:
                     self._aside.cancel(shard)  # the replica resumes, and witnesses need no disk space
-                    waiting.rounds = -RETRY_ROUNDS
             elif replica is None or replica.replica != waiting.replica or not _is_dropping(replica, waiting.labels):
                 del self._waiting[shard], self._held.narrowing[shard]
-            elif not self._is_safe(replica, waiting.labels):
+            elif not self._is_safe(replica, waiting):
                 waiting.rounds += 1
                 is_patient = not replica.leads and self._may_be_covered(waiting.labels)  # a shard waits for its leader
                 is_due = waiting.rounds > (PATIENT_ROUNDS if is_patient else 0)
