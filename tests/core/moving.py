@@ -49,13 +49,13 @@ def holders(world: World) -> list[str]:
     return [node.name for node in world.holders(SHARD)]
 
 
-def step_of(world: World, leaving: str | None, joining: str | None) -> Step | None:
+def step_of(world: World, leaving: str | None, joining: str | None, shard: ShardId = SHARD) -> Step | None:
     """Take one step of a move at the leader; None if there is no leader."""
     old, new = (NodeId(name) if name is not None else None for name in (leaving, joining))
-    for node in world.holders(SHARD):
-        if node.core.replicas[SHARD].leads:
+    for node in world.holders(shard):
+        if node.core.replicas[shard].leads:
             with contextlib.suppress(RetryableError):
-                return node.core.changes.move_step(SHARD, old, new, world.now_ms)
+                return node.core.changes.move_step(shard, old, new, world.now_ms)
     return None
 
 
@@ -66,12 +66,13 @@ def move(
     actors: list[Actor] | None = None,
     on_step: Callable[[Step], None] = lambda step: None,
     within_ms: float = 60_000,
+    shard: ShardId = SHARD,
 ) -> list[Step]:
     """Complete a move while `actors` work. Returns the steps that it took."""
     steps: list[Step] = []
     ends_ms = world.now_ms + within_ms
     while world.now_ms < ends_ms:
-        step = step_of(world, leaving, joining)
+        step = step_of(world, leaving, joining, shard)
         if step is not None:
             steps.append(step)
             if step.action is Action.DONE:

@@ -81,8 +81,9 @@ def test_a_second_recovery_continues_from_a_retired_copy_in_a_new_line_and_says_
 
 
 def test_a_retired_copy_is_destroyed_when_the_recovered_shard_is_fully_replicated_elsewhere() -> None:
-    world = recovered(nodes=9)
-    for joining in ("n6", "n7", "n8", "n9"):
+    world = recovered(nodes=7)
+    world.tell_system_at("n2", "placement", {"replication_factor": 3})
+    for joining in ("n6", "n7"):
         world.run(2_500)
         assert has_retired_copy(world)
         move(world, None, joining)

@@ -21,8 +21,10 @@ def test_a_stopped_replica_is_unsettled_until_it_runs_again() -> None:
     assert not core._held.has_unsettled()
 
 
-def test_a_removed_replica_is_settled() -> None:
+def test_a_retired_copy_is_unsettled_until_it_is_destroyed() -> None:
     world, _ = tallies("a", shards=1)
-    held = world.nodes[NodeId("n3")].core._held
-    held.remove(SHARD, Term(0))
-    assert not held.has_unsettled()
+    core = world.nodes[NodeId("n3")].core
+    core.custody.retire(SHARD, Term(0), "a test")
+    assert core._held.has_unsettled()
+    core.custody.give_up(SHARD)
+    assert not core._held.has_unsettled()

@@ -52,8 +52,7 @@ def test_a_removed_replica_leaves_nothing_but_the_memory_of_its_id() -> None:
     assert stored(world, leaving) > 0
     move(world, leaving, "n4")
     world.run_until(lambda: settled(world, 3))
-    world.run(100)
-    assert stored(world, leaving) == 0
+    world.run_until(lambda: stored(world, leaving) == 0, 3_000)
     node = world.nodes[NodeId(leaving)]
     held = node_metadata.held(node.engine, node.name, node.core.router.map)[SHARD]
     assert (held.replica, held.highest) == (0, replica)
@@ -166,13 +165,18 @@ def test_impossible_invitations_are_garbage() -> None:
     assert set(core.replicas) == {0}
 
 
-def test_a_replica_that_missed_its_removal_is_erased_although_its_shard_has_one_voter() -> None:
+def test_a_replica_that_missed_its_removal_is_kept_until_its_shard_is_fully_replicated() -> None:
     world = started()
     away, other = followers(world)
     world.cut_off(NodeId(away))
     move(world, away, None)
     move(world, other, None)
     world.reconnect()
+    world.run_until(lambda: away not in holders(world))
+    for joining in (other, "n4"):
+        world.run(3_000)
+        assert stored(world, away) > 0
+        move(world, None, joining)
     world.run_until(lambda: stored(world, away) == 0)
 
 

@@ -10,26 +10,30 @@ from cluster.ids import NodeId
 from cluster.session.operations import Kind
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.copies import CopyReply
+from cluster.shard.messages.ready import InviteItem
 from cluster.storage import keys
-from tests.core.moving import step_of
-from tests.core.replicas.test_splits import AT, CHILD, KEYS, PARENT, STAYS, split, started
+from tests.core.moving import move, step_of
+from tests.core.replicas.test_splits import AT, CHILD, KEYS, PARENT, STAYS, started
 from tests.core.world import SHORT_LOGS, SimulatedNode, World, tallies
 
 pytestmark = pytest.mark.slow
 
 
-def returned(*, is_confirmed: bool) -> tuple[World, SimulatedNode]:
-    """Restart a follower that has missed a split and needs a snapshot."""
-    world, client = started(compaction=SHORT_LOGS)
+def returned(*, child_moves: bool = False) -> tuple[World, SimulatedNode]:
+    """Restart a follower that has missed a split and needs a snapshot. child_moves: n4 takes its place in the child."""
+    world, client = tallies(*KEYS, nodes=4 if child_moves else 3, shards=1, compaction=SHORT_LOGS)
     client.decide("require", protocol=4)
     late = next(node for node in world.others(world.leader_of(PARENT)) if node is not client.node)
     late.crash()
-    split(world)
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: all(len(node.core.metadata.current.shard_map.shards) == 3 for node in world.others(late)))
     for amount in range(60):
         assert client.insist(Kind.SEND, STAYS, "add", {"amount": amount}).failure is None
+    if child_moves:
+        move(world, late.name, "n4", shard=CHILD)
+        world.run(2_000)
+    assert world.leader_of(PARENT).core.replicas[PARENT].raft.snapshot.index > late.core.replicas[PARENT].raft.last_index
     late.boot()
-    if not is_confirmed:
-        late.ignore(CopyReply)
     return world, late
 
 
@@ -42,26 +46,27 @@ def phase(node: SimulatedNode) -> Phase | None:
     return None if aside is None else aside.phase
 
 
-def test_a_follower_makes_no_copy_if_the_child_is_healthy() -> None:
-    world, late = returned(is_confirmed=True)
+def test_a_follower_makes_no_copy_if_three_other_nodes_have_the_child() -> None:
+    world, late = returned(child_moves=True)
     world.run_until(lambda: is_narrowed(late) or phase(late) is not None, 3_000)
     assert phase(late) is None
 
 
-def test_a_reserve_is_kept_until_the_child_confirms_its_copies() -> None:
-    world, late = returned(is_confirmed=False)
+def test_a_copy_is_kept_until_the_node_has_the_child() -> None:
+    world, late = returned()
+    late.ignore(InviteItem)
     world.run_until(lambda: is_narrowed(late), 8_000)
-    world.run_until(lambda: CHILD in late.core.replicas)
     world.run(3_000)
     assert phase(late) is Phase.ASIDE
     late.crash(lose_unsynced=False)
     late.boot()
-    world.run_until(lambda: phase(late) is None, 4_000)
+    world.run_until(lambda: phase(late) is None, 8_000)
+    assert late.core.replicas[CHILD].stored.lacking is None
 
 
 @pytest.mark.parametrize("full_at", [Phase.LEAVING, Phase.ASIDE])
 def test_a_copy_that_fills_the_disk_makes_way_for_the_snapshot(full_at: Phase) -> None:
-    world, late = returned(is_confirmed=True)
+    world, late = returned()
     is_deaf = True
     late.ignore(CopyReply, lambda _: is_deaf)
     world.run_until(lambda: phase(late) is full_at)

@@ -141,7 +141,8 @@ def test_a_child_without_a_copy_comes_from_the_archive_of_its_parent(split_archi
     store.run(2_000)
     for leaving, joining in (("n1", "n4"), ("n2", "n5")):
         move_child(world, leaving, joining)
-    store.run(1_000)
+    store.run(4_000)
+    assert not any(node.core.recovery.reserved for node in world.nodes.values())
     lose(world, "n3", "n4", "n5")
     test_restore.forget_bases(store, CHILD)
     if not split_archived:

@@ -11,7 +11,7 @@ from cluster.core import node_metadata
 from cluster.core.lanes import Lane
 from cluster.core.node_metadata import Held
 from cluster.errors import StorageDamaged
-from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ReplicaId, ShardId
+from cluster.ids import SYSTEM_SHARD, DocumentId, ReplicaId, ShardId, Term
 from cluster.raft.events import Read
 from cluster.raft.messages import Configuration
 from cluster.session.operations import Kind
@@ -26,6 +26,7 @@ from cluster.storage.engine import Batch, Family
 from cluster.storage.history import HistoryStore
 from cluster.storage.memory import MemoryEngine
 from tests.core.actors import Actor, ReaderOf, Watcher, Writer, go_on, settle, written_once
+from tests.core.moving import move
 from tests.core.replicas.test_lost_logs import lose_store
 from tests.core.world import SHORT_LOGS, Client, SimulatedNode, World, failure_of, tallies
 
@@ -243,12 +244,13 @@ def test_no_history_is_handed_to_a_replica_that_has_left() -> None:
     world = handing_over(4)
     node = next(node for node in world.holders(CHILD) if node is not world.leader_of(CHILD))
     erase, node.core._splits._erase = node.core._splits._erase, lambda shard, now_ms: None  # it is slower than the leader
-    while CHILD in node.core.replicas:
-        assert with_history(node, PARENT), "the replica leaves before it has all"
-        world.leader_of(CHILD).core.changes.move_step(CHILD, node.name, NodeId("n4"), world.now_ms)
-        world.run(10)
+    move(world, node.name, "n4", shard=CHILD)
+    assert with_history(node, PARENT), "the replica leaves before it has all"
+    node.core.custody.retire(CHILD, Term(0), "a test")  # a notice of its removal would wait for the handover
     node.core._splits._erase = erase
-    world.run_until(lambda: node.core.replicas[PARENT].stored.leaving is None)
+    world.run_until(lambda: PARENT in node.core.replicas and node.core.replicas[PARENT].stored.leaving is None)
+    world.run_until(lambda: not node.core.custody.copies())
+    world.run(10)
     assert with_history(node, PARENT) == with_history(node, CHILD) == set()
 
 
@@ -328,7 +330,7 @@ def test_damage_that_a_split_finds_in_an_idle_shard_is_repaired(when: str) -> No
         world.run_until(lambda: replica.stored.leaving is not None)
         leader.engine.corrupt(Family.RECORDS, key, b"rotten")
     world.run_until(lambda: replica.health.damaged)
-    world.run_until(lambda: not replica.health.damaged and divided(world), 20_000)
+    world.run_until(lambda: divided(world) and not leader.core.replicas[PARENT].health.damaged, 20_000)
 
 
 def test_a_single_node_hands_over_what_it_can_read_of_the_history() -> None:
@@ -429,7 +431,7 @@ def test_a_voter_that_has_only_the_upper_half_of_a_shard_gets_the_lower_when_its
         assert client.insist(Kind.SEND, STAYS, "add", {"amount": amount}).failure is None
     late.boot()
     late.ignore(InviteItem, lambda item: item.shard.shard == CHILD)
-    world.run_until(lambda: late.core.replicas[PARENT].cache.interval[1] == AT)
+    world.run_until(lambda: PARENT in late.core.replicas and late.core.replicas[PARENT].cache.interval[1] == AT)
     divides = leader.core.replicas[CHILD]
     assert divides.leads
     other.ignore(RaftItem, lambda item: item.shard == CHILD and divides.cache.interval[1] == above)

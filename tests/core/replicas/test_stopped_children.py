@@ -34,7 +34,7 @@ def behind_split() -> tuple[World, SimulatedNode]:
     own, batch = node.core.replicas[PARENT].replica, Batch()
     record = replace(leader.core._held.records[CHILD], replica=0, highest=own)
     node_metadata.remember_held(batch, record)
-    node_metadata.remember_aside(batch, Aside(replace(record, lost=own, reserve=True), Phase.ASIDE))
+    node_metadata.remember_aside(batch, Aside(replace(record, lost=own, reserve=True), Phase.ASIDE, keys.aside(CHILD)))
     node.engine.write(batch)
     node.engine.sync()
     node.crash(lose_unsynced=False)
@@ -67,7 +67,7 @@ def test_a_split_waits_for_a_reserve_that_is_moving_back(is_staged: bool) -> Non
     if is_staged:
         stage_all(node)
     aside._step = lambda shard: setattr(aside, "busy", False)
-    aside.put_back(CHILD)
+    aside.put_back(keys.aside(CHILD))
     parent.retry_apply()
     core.replica_changed(parent, world.now_ms)
     node.turn()

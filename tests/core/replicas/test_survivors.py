@@ -292,13 +292,14 @@ def test_a_plan_that_overlooks_a_replica_does_not_erase_it(checked_by, monkeypat
     with monkeypatch.context() as patch:
         surveyed = Survivors.surveyed
         patch.setattr(Survivors, "surveyed", lambda self: tuple(each for each in surveyed(self) if each.shard != SHARD))
+        patch.setattr(Survivors, "other_copies", lambda self: ())
         patch.setattr(procedure, "IDLE_ROUNDS_MAX", 2)
         if checked_by == "InstallArchived":
             patch.setattr(procedure, "continuation_fields", lambda order: {"shard_id": 99})
         work = command(world, *LOST)
         plan = run_command(work.plan(), world.run)
         assert plan.dead == (SHARD,)
-        with pytest.raises((StaleConfiguration, procedure.RecoveryInterrupted), match="the plan would erase them"):
+        with pytest.raises((StaleConfiguration, procedure.RecoveryInterrupted), match="the plan would abandon them"):
             run_command(work.carry_out(plan, REASON, lambda step: None), world.run)
     assert bool(node.core.barred) == (checked_by == "InstallArchived")
     recover(world, *LOST)

@@ -1,0 +1,89 @@
+"""Tests that only `Custody._collect` destroys replica data, apart from the exceptions that are listed here.
+
+If a new function fails this test, retire the data instead (`cluster.core.replicas.custody`).
+"""
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+CLUSTER = Path(__file__).parents[2] / "cluster"
+ERASING = re.compile(
+    r"""(.*\.)?(
+        batch\.delete\w*
+        | \w*(history|records|target)\.(delete\w*|cut\w*|remove|give|drop_generation)
+        | \w*(log\.reset|salvage\.write|stored\.switch)
+        | _?erase(_\w+)? | destroy | forget_staged | remove_empty | narrow | clear_away
+    )""",
+    re.VERBOSE,
+)
+"""The calls that delete entries, checkpoints or history, directly or through one of the `HELPERS`."""
+
+THE_RULE = {"Custody._collect"}
+HELPERS = {
+    *("CopiesAside.destroy", "CopiesAside._erase", "CopiesAside._erase_original", "HeldReplicas.erase", "erase_stored"),
+    *("HeldReplicas.erase_staged", "HeldReplicas.remove_empty", "forget_staged", "narrow", "StoredShard.narrow"),
+    *("StoredShard.erase_own_history", "StoredShard.erase_stale_history", "StoredShard._erase_slice"),
+    *("StoredShard._erase_all_history", "StoredShard.switch", "SplitExecutor._erase", "erase_ahead"),
+}
+"""The functions that delete at the word of their callers."""
+EXCEPTIONS = {
+    "an empty replica": {
+        *("ReplicaLifecycle._remove", "ReplicaLifecycle.create"),
+        *("QuorumRecovery._remove_abandoned", "SplitExecutor._yield_to_loaded"),
+    },
+    "an unfinished copy": {
+        *("CopiesAside.cancel", "SplitExecutor._forget_copies", "SplitStaging._copy", "SplitStaging.step"),
+        *("StoredShard.begin", "StoredShard.give_up"),
+    },
+    "the original of a copy that has moved": {"CopiesAside._rest", "CopiesAside._step"},
+    "a range that the local child has, or that `Narrowing.may_drop` has released": {
+        *("apply_split", "SnapshotReceiver._install", "SplitExecutor.tick", "SplitLeftovers.step"),
+        *("SplitLeftovers._give_history", "SplitLeftovers._give", "SplitLeftovers._drop_beginning"),
+    },
+    "a recovery's source, of which a duplicate is retired first": {"ArchivedReplicas.install", "QuorumRecovery.revive"},
+    "log entries or rows that the checkpoints replace": {"LostLogs.mend", "Salvage._cut_histories"},
+    "checkpoints under a complete snapshot": {"ShardReplica.install"},
+    "history that an isolation or a heal replaces": {"StoredShard.replace_history", "take_over"},
+    "history older than `history_days`": {"HistoryCutter._cut_next", "OldHistory._begin"},
+    "erased and purged documents": {
+        *("Applier._remember", "StoredShard.write_history", "put"),
+        *("DocumentCache.purge", "Sweeper._free", "drop_purged"),
+    },
+    "cold documents": {"drop_packed", "put_back"},
+    "unreferenced or corrupt large files": {
+        *("FileReconciler.tick", "FileReconciler._look_at", "FileReconciler._erase_orphans", "Files.found_damaged"),
+    },
+    "the node's own metadata": {"forget_aside"},
+}
+"""What else is deleted, and by which functions."""
+
+
+def callers(source, pattern=ERASING):
+    """Return the functions and methods that make an erasing call."""
+    found = set()
+    for outer in ast.parse(source).body:
+        for function in outer.body if isinstance(outer, ast.ClassDef) else [outer]:
+            calls = [ast.unparse(each.func) for each in ast.walk(function) if isinstance(each, ast.Call)]
+            if any(map(pattern.fullmatch, calls)):
+                found.add(function.name if function is outer else f"{outer.name}.{function.name}")
+    return found
+
+
+@pytest.mark.slow
+def test_only_the_listed_functions_delete_replica_data():
+    sources = [path.read_text() for package in ("core", "shard", "node") for path in (CLUSTER / package).rglob("*.py")]
+    assert set().union(*map(callers, sources)) == THE_RULE.union(HELPERS, *EXCEPTIONS.values())
+
+
+def test_only_the_rule_destroys_a_retired_copy():
+    sources = [text for path in CLUSTER.rglob("*.py") if ".destroy" in (text := path.read_text())]
+    assert set().union(*[callers(each, re.compile(r".*\.destroy")) for each in sources]) == THE_RULE
+
+
+@pytest.mark.parametrize("helper", sorted(HELPERS))
+def test_a_new_caller_of_a_helper_is_found(helper):
+    owner = "stored" if helper.startswith("StoredShard") else "other"
+    assert callers(f"class New:\n def method(self): self.{owner}.{helper.rpartition('.')[2]}()") == {"New.method"}
