@@ -28,7 +28,7 @@ from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.overview.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
 from cluster.overview.rows import rows_of
 from cluster.overview.words import counted, moment, numbers
-from cluster.placement.recovery_plan import Origin, RecoveryPlan, ShardRecovery
+from cluster.placement.recovery_plan import RETIRED, Origin, RecoveryPlan, ShardRecovery
 from cluster.restore.catalog import Archive
 
 
@@ -64,7 +64,7 @@ def recover(
     machine: MachineCredentials = False,
     give_up: Annotated[
         bool,
-        typer.Option("--give-up", help="Discard newer copies that cannot be used. A shard with no usable copy restarts empty."),
+        typer.Option("--give-up", help="Proceed without newer, unusable copies. A shard with no usable copy restarts empty."),
     ] = False,
     skip_unreadable: Annotated[
         bool, typer.Option("--skip-unreadable", help="Continue even if unreadable archive objects may contain more data.")
@@ -73,7 +73,7 @@ def recover(
         bool, typer.Option("--accept-less", help="Resume an interrupted recovery even if the new plan keeps less data.")
     ] = False,
     retry_halted: Annotated[
-        bool, typer.Option("--retry-halted", help="Recover shard 0 from a halted reserve, once the cause is removed.")
+        bool, typer.Option("--retry-halted", help="Recover shard 0 from a halted retired copy, once the cause is removed.")
     ] = False,
     no_safety_copy: Annotated[
         bool, typer.Option("--no-safety-copy", help="Do not save a copy of each survivor's data directory first.")
@@ -178,13 +178,13 @@ def _check_nothing_given_up(plan: RecoveryPlan, *, offer: bool) -> None:
         steps = ["start one of the nodes that hold it", *archive, "add --give-up, and its documents are lost"]
         raise Refused(". ".join([_no_copy(plan), *forfeits]), next_step="; or ".join(steps), reason=NothingSurvives.reason)
     if forfeits:
-        steps = [*archive, "add --give-up, and the commands that only these copies have are lost"]
+        steps = [*archive, "add --give-up to continue without the commands that only these copies have"]
         raise Refused(". ".join(forfeits), next_step="; or ".join(steps), reason=NothingSurvives.reason)
 
 
 def _superseded(plan: RecoveryPlan) -> list[str]:
     return [
-        f"shard {shard} is already recovered, but {node} may have more of its earlier data: that copy is deleted"
+        f"shard {shard} is already recovered, but {node} may have more of its earlier data: that copy {RETIRED}"
         for node, shard in plan.superseded
     ]
 
@@ -195,11 +195,11 @@ def _no_copy(plan: RecoveryPlan) -> str:
 
 
 def _check_system_not_halted(plan: RecoveryPlan) -> None:
-    """Raise Refused if the source of shard 0 is a halted reserve. Only the operator knows whether it would halt again."""
+    """Raise Refused if the source of shard 0 is a halted retired copy. Only the operator knows if it would halt again."""
     for each in plan.shards:
         if each.shard == SYSTEM_SHARD and each.halted_at:
             raise Refused(
-                f"shard 0 must record the recovery, but its reserve on {each.source} has halted",
+                f"shard 0 must record the recovery, but its retired copy on {each.source} has halted",
                 next_step=f"remove the cause, delete suspects.json in the data directory of {each.source}, restart it, and "
                 "add --retry-halted; or restore an earlier time: moot backup restore --help",
                 reason=ApplyHalted.reason,
@@ -338,7 +338,7 @@ def _warn(text: str, style: str = "yellow") -> None:
 def _origin(each: ShardRecovery) -> str:
     """Describe the source from which a shard is recovered."""
     if each.origin is Origin.RESERVE:
-        return f"a reserve of shard {each.reserve_of}"
+        return f"a retired copy of shard {each.reserve_of}"
     local = {Origin.SURVIVOR: ["its replica"], Origin.PARENT: ["a replica from before its split"]}.get(each.origin, [])
     end = each.stale_end or each.archived
     archived = [] if end is None else [f"the archive, to {moment(end.time_ms, seconds=True)} UTC"]

@@ -417,7 +417,7 @@ class Recovery:
         after = b""
         while after := (await ask(**reserve_fields(order, after))).after:
             pass
-        self._on_step(f"{order.source} has copied shard {order.shard} from its reserve of shard {order.reserve_of}")
+        self._on_step(f"{order.source} has copied shard {order.shard} from its retired copy of shard {order.reserve_of}")
 
     async def _load(self, order: ShardRecovery) -> None:
         archive = None if self._source is None else self._source.archive

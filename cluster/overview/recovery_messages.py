@@ -204,7 +204,7 @@ def loading_calls(
 
 
 def reserve_fields(order: ShardRecovery, after: bytes) -> Fields:
-    """The InstallArchived request that copies the next records from a reserve. `after` is empty in the first call."""
+    """The InstallArchived request that copies the next records from a retired copy. `after` is empty at first."""
     return {**_installing(order), "first": not after, "reserve_of": order.reserve_of, "after": after}
 
 

@@ -9,7 +9,7 @@ newest replica.
     2. Plan. Each hash range gets its best source (`cluster.placement.recovery_ranges`). A survivor that displaces another
        copy is first read in full. Nothing has changed up to this point.
     3. Fence. Each node durably rejects all further messages from the lost nodes. This cannot be undone.
-    4. Load. Sources receive what only the archive or a reserve has. No copy is deleted before its replacement is durable.
+    4. Load. Sources receive what only the archive or a retired copy has.
     5. Record. The system shard, which is recovered first if necessary, removes the lost nodes and records the decision. Only
        now is the shard map final, so the ranges are planned again.
     6. Recover. Each source becomes the only voter of its shard, with a new ID, a later term and a new timeline.
@@ -265,7 +265,7 @@ def _plan_system(
 
 def _check_system_source(order: ShardRecovery, sources: Sources, survivors: Sequence[Survey]) -> None:
     """Raise ApplyHalted or StorageFull if the system shard could not record the recovery once it is recovered itself."""
-    # A reserve retries its command only when it is recovered, so no remedy could end its halt beforehand.
+    # A retired copy retries its command only when it is recovered, so no remedy could end its halt beforehand.
     if order.halted_at and not (replica := sources.replicas(SYSTEM_SHARD)[order.source]).stopped:
         raise ApplyHalted(
             f"shard 0 must record the recovery, but has halted on {order.source} ({replica.unwell}). Remove the cause, delete "

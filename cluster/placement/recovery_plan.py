@@ -26,6 +26,9 @@ from cluster.placement.surveys import (
 from cluster.raft.configuration import MEMBERS_MAX
 from cluster.shardmap.map import MapState, Placement
 
+RETIRED = "is not used, and stays as a retired copy for 7 healthy days (see moot shards retired)"
+"""What a warning says of a copy that has more than the plan keeps."""
+
 
 class Origin(StrEnum):
     """The kind of source from which a quorum recovery takes a shard's documents."""
@@ -79,11 +82,11 @@ class ShardRecovery:
     recovered, from_line: the log index at which the source's shard was last recovered, and the source's current timeline.
     voters: the nodes of the old voters.
     vacated: the source's voters that respond, but have no usable replica or have a newer configuration.
-    rebuilt: the other survivors, whose replicas are deleted and rebuilt.
+    rebuilt: the other survivors, whose replicas are retired and rebuilt.
     forfeited: the nodes whose copy cannot be used, although it has more data for this range than the source. `caution` names
     them.
     abandoned: the other shards whose archived commands in this range are lost, or may be. `caution` names them.
-    reserve_of: if the data comes from a reserve, the shard to which that reserve belongs.
+    reserve_of: if the data comes from a retired copy, the shard to which that copy belongs.
     caution: a warning for the operator about this choice, or empty.
     start, end: the hash range with which the shard continues.
     cessions: the ranges beyond `end` that the source gives up, highest hashes first.
@@ -93,7 +96,7 @@ class ShardRecovery:
     splits: the splits that the source has yet to apply.
     has_replica: whether any survivor has documents in this range.
     halted_at, saved, history_gap: see `SurvivingReplica`.
-    history_deleted: the index up to which the survivors' command history is lost by loading a base or a reserve, or 0.
+    history_deleted: the index up to which the survivors' command history is lost by loading a base or a retired copy, or 0.
     stale_end: set if `archived` continues after a recovery that may have loaded it without this range.
     other_losses: the losses in `caution` that a comparison of extents does not show, each as a noun phrase.
     """
@@ -265,7 +268,7 @@ class RecoveryPlan:
     lowered: the shards for which this plan is worse than the plan of an earlier, interrupted attempt. For each, this plan
     keeps fewer log entries or less command history, or deletes a copy that the earlier plan did not warn about.
     superseded: each node that an earlier plan did not survey, with a shard that may have been recovered from an older copy than
-    the node's. The node's copy is deleted once it has fenced the lost nodes.
+    the node's. The node's copy is retired once it has fenced the lost nodes.
     """
 
     lost: tuple[NodeId, ...]
@@ -305,7 +308,7 @@ class RecoveryPlan:
             if unnamed := set(each.forfeited).difference(*[told.forfeited for told in matching]):
                 what = f"{min(unnamed)} has more entries of shard {each.shard} than the plan keeps"
                 raise NothingSurvives(
-                    f"{what}, and the confirmed plan did not include deleting that node's copy", shards=each.shard
+                    f"{what}, and the confirmed plan did not include giving up that node's copy", shards=each.shard
                 )
             if abandoned := set(each.abandoned).difference(*[told.abandoned for told in matching]):
                 what = f"shard {each.shard} would now lose the archived commands of shard {min(abandoned)}"

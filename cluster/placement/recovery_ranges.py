@@ -6,7 +6,7 @@ the first source that exists:
 
     quorum      the shard needs no recovery
     its own     its replica, extended by the archive; or the archive alone, if that is newer and not contiguous with it
-    ancestor    the newest from before the split: a survivor to the left, an archived history, or a reserve of any shard
+    ancestor    the newest from before the split: a survivor to the left, an archived history, or any retired copy
     nothing     the shard starts empty, if the operator agrees and no replica has its documents
 
 The range ends where its source ends, or at the start of the next shard that survives or is in the map. In a recovery, it also

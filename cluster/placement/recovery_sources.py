@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 
 from cluster.errors import LossIncomplete, NothingSurvives
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.placement.recovery_plan import Origin, ShardRecovery
+from cluster.placement.recovery_plan import RETIRED, Origin, ShardRecovery
 from cluster.placement.surveys import (
     NO_GAP,
     ArchivedHistory,
@@ -125,7 +125,7 @@ class Sources:
             for each in (*survey.replicas, *survey.other_copies)
         ]
         self.copies_at = _ByHash([(each.start, each.replica.end, each) for each in self.copies])
-        corrupt: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}  # these still vote, although a reserve is the better copy
+        corrupt: dict[ShardId, dict[NodeId, SurvivingReplica]] = {}  # these still vote, although a retired copy is better
         for each in self.copies:
             if each.replica.is_corrupt and not each.replica.detached:
                 corrupt.setdefault(each.replica.shard, {})[each.node] = each.replica
@@ -354,7 +354,7 @@ class Sources:
         return _warned_of_outvoted(order.warned(caution), replica.outvoted)
 
     def _accounted_for(self, order: ShardRecovery) -> ShardRecovery:
-        """Return `order` with a warning for each replica that has more than the source and will be deleted.
+        """Return `order` with a warning for each replica that has more than the source and will be retired.
 
         Raises NothingSurvives instead if a restart may make that replica the source, or if the archive would replace it.
         """
@@ -538,8 +538,7 @@ def forfeiting_history(order: ShardRecovery, node: NodeId) -> ShardRecovery:
 
 
 def _giving_up(order: ShardRecovery, node: NodeId, what: str) -> ShardRecovery:
-    advice = f"to keep it, first stop {node}, copy its data directory, and start it again"
-    caution = f"{node} has {what}: its copy is deleted ({advice})"
+    caution = f"{node} has {what}: its copy {RETIRED}"
     if caution in order.caution:
         return order
     return replace(order.warned(caution), forfeited=tuple(sorted({*order.forfeited, node})))
@@ -554,7 +553,7 @@ def _can_replace(other: SurvivingReplica, copy: SurvivingReplica) -> bool:
 
 
 def _improves_on(copy: StoredCopy, found: ShardRecovery) -> bool:
-    """Return whether a reserve is a better source than `found`. Checkpoints do not make up for a shorter log."""
+    """Return whether a retired copy is a better source than `found`. Checkpoints do not make up for a shorter log."""
     replica, at = copy.replica, found.start
     own = recency_at(at, copy.start, replica.log_extent, replica.splits)
     is_shorter = own < recency_at(at, found.log_start, found.log_extent, found.all_splits)
@@ -599,7 +598,7 @@ def warned_of_corrupt_log(order: ShardRecovery, node: NodeId, replica: Surviving
 
 
 def _is_halt_passed(copy: StoredCopy, reserves: Iterable[StoredCopy], found: ShardRecovery | None) -> bool:
-    """Return whether a reserve has halted at a command that a healthy replica of the same log has, as in `_best_survivor`."""
+    """Return whether a retired copy halted at a command that a healthy replica of its log has, as in `_best_survivor`."""
     line, halted_at = copy.replica.line, copy.replica.halted_at
     ends = [(each.replica.line, each.start, each.replica.last_index) for each in reserves if not each.replica.unwell]
     if found is not None and found.origin is Origin.PARENT and not found.halted_at:

@@ -122,14 +122,14 @@ class SurvivingReplica:
     differs. A document also counts as diverged if the replica has run one of its commands although the replica's log isolates
     that command.
     saved: an index that some checkpoint includes. If checkpoints are ahead of the log, it is the highest such index.
-    detached: whether it counts toward no quorum, because it lost its log, is a reserve, or has no configuration yet.
+    detached: whether it counts toward no quorum, because it lost its log, is retired, or has no configuration yet.
     needs_restart: whether it cannot serve for a reason that restarting its node may fix.
     damaged_through: the last stored index, if the entries after `last_index` are unusable because one is corrupt. Otherwise 0.
-    loaded: whether an unfinished recovery has filled the replica with data from the archive or from a reserve.
-    stopped: whether it is a reserve or has lost its log. The data of such a replica does not change, so a recovery can copy any
+    loaded: whether an unfinished recovery has filled the replica with data from the archive or from a retired copy.
+    stopped: whether it is retired or has lost its log. The data of such a replica does not change, so a recovery can copy any
     hash range from it.
     history_gap: the part of its documents' histories that it is still missing.
-    reserve: whether a recovery has removed it from its shard.
+    reserve: whether it is a retired copy.
     log_unreadable: whether it cannot be salvaged, and the unreadable part of its log may begin any later timeline.
     """
 
@@ -204,7 +204,7 @@ class SurvivingReplica:
         """
         following = bisect_right(starts, start)
         later = len(starts) - following
-        # Neither a revived replica nor a reserve that is copied from it reports that its log was cut off.
+        # Neither a revived replica nor a retired copy of it reports that its log was cut off.
         is_doubtful = self.detached and not self.loaded and self.last_index - self.recovered < later
         if not (self.recovered and is_doubtful and later and starts[following] < self.end):
             return self

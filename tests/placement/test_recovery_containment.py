@@ -65,14 +65,6 @@ def test_a_recovered_parent_is_named_if_unconfirmed_entries_outrank_it(committed
     assert (child.source, child.forfeited) == ("n2", forfeited)
 
 
-def test_a_source_is_named_if_an_earlier_cession_deletes_a_range_that_it_cannot_set_aside():
-    starts = (*STARTS, ShardStart(3, UPPER, True))
-    parent, wider = replica(1, 37, end=UPPER, **CEDING), replica(1, 20, **RESERVE)
-    order = plan([parent], [], second_on_n1=[wider], starts=starts).shards[0]
-    assert "documents of shard 2" in order.caution
-    assert order.forfeited == ("n1",)
-
-
 def test_a_range_that_is_yet_to_be_ceded_is_kept_in_its_earlier_timeline():
     child = plan([replica(1, 37, **CEDING)], []).shards[-1]
     assert (child.origin, child.kept) == (Origin.PARENT, (0, 35))

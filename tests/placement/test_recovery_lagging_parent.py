@@ -37,13 +37,6 @@ def test_the_error_names_the_node_and_a_remedy(state: dict[str, Any], error: typ
         lost_child(surveys(**state))
 
 
-def test_an_older_reserve_that_blocks_the_snapshot_is_not_waited_for() -> None:
-    *current, lagging = surveys()
-    older = replace(lagging.replicas[1], last_term=Term(0), detached=True, stopped=True, reserve=True)
-    with pytest.raises(NothingSurvives, match="To keep it and lose the later commands of shard 1, stop"):
-        lost_child([*current, replace(lagging, other_copies=(older,))])
-
-
 def test_a_newer_archive_does_not_wait_for_the_lagging_replica() -> None:
     archived = ArchivedHistory(CHILD, MIDDLE, HASH_SPACE, 0, LogIndex(1 << 62), Term(1), LogIndex(8), 0, True)
     assert lost_child(surveys(), [archived]).origin is Origin.ARCHIVE

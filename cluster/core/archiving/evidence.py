@@ -61,7 +61,7 @@ def gather_evidence(
 ) -> Evidence:
     """Collect this node's evidence about an archive.
 
-    stopped: the reserves and the replicas with a lost log, which the archive could replace too.
+    stopped: the retired copies and the replicas with a lost log, which the archive could replace too.
     archive: the archive's id as stored in `Archived`; empty if it has none.
     ends: the last archived index in each replica's timeline.
     """

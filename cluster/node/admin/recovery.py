@@ -175,7 +175,7 @@ async def install_code(context: AdminContext, request: Row) -> Row:
 
 
 async def install_archived(context: AdminContext, request: Row) -> Row:
-    """AdminService.InstallArchived: install a base backup or a range of a reserve, in several calls. Raises InvalidRequest."""
+    """AdminService.InstallArchived: install a base or part of a retired copy, in several calls. Raises InvalidRequest."""
     core = context.core
     order = replace(_own_recovery(context, request), start=request["hash_begin"], end=request["hash_end"])
     if not (order.start < order.end <= HASH_SPACE if order.shard else order.start == order.end == 0):

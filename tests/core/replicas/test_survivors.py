@@ -363,7 +363,7 @@ def test_a_later_plan_keeps_the_term_and_the_records_of_the_agreed_one():
 def test_a_later_plan_forfeits_only_the_copies_that_the_agreed_one_names():
     source, other = replica(1, 120, THREE, HASH_SPACE), replica(1, 110, THREE, HASH_SPACE)
     agreed, later = (RecoveryPlan((), True, True, (two_survivors(source, replace(other, saved=at)),)) for at in (0, 130))
-    assert "copy its data directory" in later.shards[0].caution
+    assert "stays as a retired copy" in later.shards[0].caution
     later.check_within(later)
     with pytest.raises(NothingSurvives, match="n4 has more entries of shard 1"):
         later.check_within(agreed)
