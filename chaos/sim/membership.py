@@ -109,7 +109,7 @@ class SimulatedMembership:
         self.join_server = JoinServer(CLUSTER, core, system_document, lambda: node.wall_ms, secrets=secrets)
         self._followed_version = -1
         self.loop.begin(members.keep_registered(node.wake, lambda own: system_document.send("node", own)))
-        self.loop.begin(remove_empty_nodes(core, system_document))
+        self.loop.begin(remove_empty_nodes(core, system_document, members.node_statuses, self._has_copies))
         self.loop.begin(keep_drained(node, lambda: members.drained, lambda: members.nodes_not_to_lead, lambda: node.clock_ms))
 
     def turned(self) -> None:
@@ -167,6 +167,13 @@ class SimulatedMembership:
         self._world.network.bar(self._node.name, node)
 
     # -- requests ----------------------------------------------------------------------------------------------------
+
+    async def _has_copies(self, name: NodeId) -> bool:
+        """Like `cluster.node.admin.drain.ask_for_copies`, which needs an AdminService that most worlds do not run."""
+        other = self._world.nodes.get(name)
+        if other is None or not other.up or name not in self.core.connected:
+            raise Unavailable(f"there is no connection to {name}")
+        return other.core.has_copies
 
     async def ask(
         self, operation: Operation, timeout_ms: float, shard: ShardId | None = None, node: NodeId | None = None

@@ -39,6 +39,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     shards_move.py         `moot shards move`
     shards_split.py        `moot shards split`
     shards_placement.py    `moot shards why`, `freeze`, `thaw`
+    shards_retired.py      `moot shards retired list`, `keep`, `give-up`
     shards_time.py         `moot shards time`
     shards_recover.py      `moot shards recover`
 

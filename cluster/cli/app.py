@@ -106,6 +106,13 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "shards_placement": "why freeze thaw",
             "shards_time": "time",
         },
+        groups={
+            "retired": Group(
+                "",
+                "List, keep or give up the data of replicas that have left service.",
+                {"shards_retired": "list keep give-up"},
+            )
+        },
     ),
     "node": Group(
         "Operating",

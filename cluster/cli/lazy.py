@@ -41,6 +41,7 @@ class Group(NamedTuple):
     modules: maps each module to the names of the commands that it defines, separated by spaces.
     details: the help text that follows the summary.
     defaults: for each command, the option defaults that this group overrides.
+    groups: the groups within this one, by name.
     """
 
     panel: str
@@ -48,6 +49,7 @@ class Group(NamedTuple):
     modules: Mapping[str, str]
     details: str = ""
     defaults: Mapping[str, Mapping[str, str]] | None = None
+    groups: Mapping[str, Group] = MappingProxyType({})
 
 
 Places = Mapping[str, str | Listed | Group]
@@ -82,8 +84,9 @@ class _Commands(Mapping[str, Any]):
 
 
 def _group(group: Group) -> typer.Typer:
+    commands = {name: module for module, names in group.modules.items() for name in names.split()}
     return typer.Typer(
-        cls=lazily({name: module for module, names in group.modules.items() for name in names.split()}),
+        cls=lazily({**commands, **group.groups}),
         help=f"{group.summary}\n\n{group.details}".strip(),
         no_args_is_help=True,
         context_settings={"default_map": group.defaults},
@@ -99,7 +102,7 @@ class _Unopened(TyperCommand):
     """A placeholder for a CLI command whose module has not been imported yet."""
 
     def __init__(self, name: str, listed: Listed | Group, commands: Mapping[str, Any]) -> None:
-        super().__init__(name, help=listed.summary, rich_help_panel=listed.panel)
+        super().__init__(name, help=listed.summary, rich_help_panel=listed.panel or None)
         self._commands = commands
 
     def make_context(self, info_name: str | None, args: list[str], parent: Any = None, **extra: Any) -> Any:

@@ -14,9 +14,10 @@ from cluster.cli.reach import CHANGE_TIMEOUT_S, Cluster, run
 from cluster.command_errors import Exit, Refused, Unreachable
 from cluster.errors import Applied, ClusterError, OutcomeUnknown, RetryableError
 from cluster.ids import SYSTEM_SHARD
-from cluster.overview.calls import Place, ask_one
+from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import first_answers, gateways
 from cluster.overview.leader import check_quorum
+from cluster.overview.retired_copies import retired_rows
 from cluster.overview.rows import row_of
 from cluster.overview.words import counted, listed, numbers
 from cluster.v1 import admin_pb2
@@ -99,6 +100,30 @@ def refused(subject: Subject, row: dict[str, Any], what: str) -> Exit:
     )
 
 
+async def _retired_copies(addresses: list[Place], row: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the retired copies on those nodes of a ChangeStanding row that respond."""
+    if row["standing"] == "removed":
+        return []
+    statuses: dict[str, Any] = {}
+    for address in addresses:
+        routes = {node: address.passed_on(node) for node in row["nodes"] if node not in statuses}
+        answers = await ask_all(routes, "GetStatus")
+        statuses |= {node: answer for node, answer in answers.items() if not isinstance(answer, ClusterError)}
+    return retired_rows(statuses.values())
+
+
+def _retired_text(subject: Subject, copies: list[dict[str, Any]]) -> str:
+    """Describe the retired copies that delay a removal, with the remedy. Returns an empty string if there are none."""
+    if not copies:
+        return ""
+    text = f"{subject} still has retired copies of {numbers(sorted({each['shard'] for each in copies}))}"
+    uncovered = next((each for each in copies if each["uncovered"]), None)
+    if uncovered is None:
+        return f"{text}, until enough replicas have their data; if this lasts, repair what moot status reports"
+    remedy = f"moot shards retired give-up {uncovered['shard']} --node {uncovered['node_id']}"
+    return f"{text}, with data that no replica has; wait for their expiry (moot shards retired list), or run: {remedy}"
+
+
 async def until_left(addresses: list[Place], subject: Subject, key: str, timeout_s: float) -> dict[str, Any]:
     """Wait until the node has no leaderships or no replicas left, printing the remainder whenever it changes.
 
@@ -110,7 +135,10 @@ async def until_left(addresses: list[Place], subject: Subject, key: str, timeout
         left = row[key]
         if row["standing"] == "removed" or (key == "shards_led" and not left):
             return {**row, "done": True}
-        text = f"{counted(len(left), 'shard')} left on {subject}: {listed(left)}" if left else f"nothing is left on {subject}"
+        if left:
+            text = f"{counted(len(left), 'shard')} left on {subject}: {listed(left)}"
+        else:
+            text = _retired_text(subject, await _retired_copies(addresses, row)) or f"nothing is left on {subject}"
         if text != told:
             say(text)
             told = text
@@ -184,7 +212,8 @@ def decommission(
 
     The request is rejected if a shard would lose its quorum or have too few voters, and the reason is shown for each shard.
     Ctrl-C stops only the waiting. The removed node shuts itself down, and its name and data directory can never be reused in
-    the cluster. If the node is dead, its replicas are rebuilt from the other voters.
+    the cluster. If the node is dead, its replicas are rebuilt from the other voters. A running node is removed only once its
+    retired copies are gone (see `moot shards retired list`).
 
     Exit codes: 0 the node is removed, or active again (--cancel), or could be removed (--dry-run). 1 not removed yet. 3 no node
     is reachable, or shard 0 has no leader. 4 rejected, nothing changed.
@@ -206,6 +235,7 @@ def decommission(
     done = row["standing"] == "removed" or dry_run or cancel
     if row["standing"] == "removed":
         cluster.forget(row["nodes"] if host else [node])
+    row["retired_copies"] = run(_retired_copies(others, row))
     if_json({**row, "done": done})
     say(_told(subject, row, dry_run=dry_run, cancel=cancel))
     return Exit.DONE if done else Exit.NO
@@ -220,6 +250,8 @@ def _told(subject: Subject, row: dict[str, Any], *, dry_run: bool, cancel: bool)
     if cancel:
         return f"{subject} stays: it may lead and get replicas"
     if row["standing"] == "decommissioning":
+        if not held and (retired := _retired_text(subject, row.get("retired_copies", []))):
+            return retired
         left = counted(held, "shard is", "shards are")
         return f"{subject} is leaving: {left} left on it; moot shards why shows what they are waiting for"
     return f"{subject} is {row['standing']} and holds {counted(held, 'replica')}"

@@ -967,6 +967,11 @@ class NodeCore:
         return self._held.lost
 
     @property
+    def has_copies(self) -> bool:
+        """Whether this node has a replica, whether running or stopped, or a retired copy."""
+        return self._lifecycle.has_copies
+
+    @property
     def bulk_sent_bytes(self) -> int:
         """The total bytes of snapshots and history that this node has sent."""
         return self._transfers.sent_bytes

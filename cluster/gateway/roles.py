@@ -43,6 +43,8 @@ NEEDS: Final = {
     "MoveReplica": Needs.OPERATOR,
     "TransferLeader": Needs.OPERATOR,
     "SplitShard": Needs.OPERATOR,
+    "KeepRetiredCopies": Needs.OPERATOR,
+    "GiveUpRetiredCopies": Needs.OPERATOR,
     "SurveyReplicas": Needs.OBSERVER,
     "VerifyReplica": Needs.OBSERVER,
     "SaveSafetyCopy": Needs.OPERATOR,

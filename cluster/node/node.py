@@ -32,7 +32,7 @@ from cluster.gateway.identity import is_loopback_host
 from cluster.gossip.messages import Load
 from cluster.ids import SYSTEM_SHARD, NodeId, is_router
 from cluster.logs import log_event
-from cluster.node.admin.drain import remove_empty_nodes
+from cluster.node.admin.drain import ask_for_copies, remove_empty_nodes
 from cluster.node.assembly.core import Core, build_core, placement_rules
 from cluster.node.assembly.gateway import Gateways, build_gateway
 from cluster.node.assembly.network import Network, build_network
@@ -264,6 +264,7 @@ class Node:
         """Start the background tasks. A task that fails stops the node."""
         members = self.network.members
         loop = self.loop
+        has_copies = partial(ask_for_copies, lambda call, timeout_ms, node: run_operation(loop, call, timeout_ms, node=node))
         tasks = [
             asyncio.create_task(self._create_system_document()),
             asyncio.create_task(
@@ -272,7 +273,7 @@ class Node:
             asyncio.create_task(members.find_others(loop.wake)),
             asyncio.create_task(self._flush_daily()),
             asyncio.create_task(self.storage.safety_copies.expire(wall_ms)),
-            asyncio.create_task(remove_empty_nodes(self.core, self.network.system_document)),
+            asyncio.create_task(remove_empty_nodes(self.core, self.network.system_document, members.node_statuses, has_copies)),
             asyncio.create_task(keep_drained(loop, lambda: members.drained, lambda: members.nodes_not_to_lead)),
             asyncio.create_task(
                 keep_clients_spread(self.gateways.client, self.core, members.node_statuses, self._other_gateways)

@@ -16,6 +16,7 @@ links.py              diagnoses a document's links and explains missing values
 recovery.py           the procedure behind `moot shards recover`
 recovery_messages.py  converts between its types and admin.proto
 recovery_safety.py    has the survivors save safety copies first
+retired_copies.py     lists and describes the retired copies of all nodes
 lost_code.py          finds code that no running node has
 restore_code.py       the procedure behind `moot space restore-code`
 readiness.py          checks whether a cluster is healthy, and waits until it is

@@ -15,6 +15,7 @@ from cluster.overview.blocked_shards import blocked_remedies
 from cluster.overview.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.halts import frozen_warnings, remedy_of, text_of
 from cluster.overview.releases import mixture, python_mixture
+from cluster.overview.retired_copies import retired_findings
 from cluster.overview.slowness import long_work, slow_answers, waiting_answers
 from cluster.overview.words import counted, duration, moment, numbers, size
 from cluster.shardmap.hashing import covers_all
@@ -113,11 +114,8 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         copies, wanted = data["copies"], data["copies_wanted"]
         text = f"there {'is' if copies == 1 else 'are'} only {counted(copies, 'copy', 'copies')} of some shards, not {wanted}"
         yield _finding("warning", "copies", text, "add nodes, and Moot replicates to them automatically: moot node invite")
-    for node, shards in sorted(data.get("reserves", {}).items()):
-        text = f"{node} keeps a reserve of {numbers(shards)} from before a recovery or move"
-        yield _finding(
-            "warning", "reserves", text, f"keep the disk of {node}: it deletes each reserve once there are two copies"
-        )
+    for severity, text, remedy in retired_findings(data.get("retired_copies", ())):
+        yield _finding(severity, "reserves", text, remedy)
     if kept := data.get("safety_copies"):
         text = f"safety copies from before a recovery remain on {counted(len(kept), 'node')}"
         remedy = "to free their disk space or remove erased data sooner, delete before-recovery/ in each data directory"

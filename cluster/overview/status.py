@@ -14,6 +14,7 @@ from cluster.overview.findings import SLEWED, SLOW, findings, is_archive_complet
 from cluster.overview.lost_code import find_lost
 from cluster.overview.next_steps import next_step
 from cluster.overview.releases import release_heard, release_of
+from cluster.overview.retired_copies import retired_rows
 from cluster.overview.rows import row_of, value_of
 from cluster.overview.slowness import slowness_row
 from cluster.overview.words import natural_order
@@ -130,6 +131,7 @@ async def overview_data(
         "recovery_unfinished": sorted({node for answer, _ in heard for node in answer.recovery_unfinished}),
         "safety_copies": {each.node_id: each.safety_copies_until_ms for each, _ in heard if each.safety_copies_until_ms},
         "reserves": {answer.node_id: list(answer.shards_reserved) for answer, _ in heard if answer.shards_reserved},
+        "retired_copies": retired_rows(answer for answer, _ in heard),
         "shards_under_replicated": list(status.shards_under_replicated),
         "shards_changing": sorted({shard for answer, _ in heard for shard in answer.shards_changing}),
         "shard_map_version": status.shard_map_version,

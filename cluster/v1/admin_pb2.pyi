@@ -457,6 +457,8 @@ class GetStatusResponse(_message.Message):
     SHARDS_RESERVED_FIELD_NUMBER: _builtins.int
     CODE_LOST_FIELD_NUMBER: _builtins.int
     SAFETY_COPIES_UNTIL_MS_FIELD_NUMBER: _builtins.int
+    RETIRED_COPIES_FIELD_NUMBER: _builtins.int
+    HAS_COPIES_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -506,6 +508,8 @@ class GetStatusResponse(_message.Message):
     """
     safety_copies_until_ms: _builtins.int
     """When the serving node's last safety copy (see SaveSafetyCopy) expires, in Unix milliseconds, or 0 if it has none."""
+    has_copies: _builtins.bool
+    """Whether the serving node has a replica, running or stopped, or a retired copy. False before release 0.5."""
     @_builtins.property
     def shards_leaderless(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The shards for which the serving node knows no leader."""
@@ -573,13 +577,17 @@ class GetStatusResponse(_message.Message):
 
     @_builtins.property
     def shards_reserved(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards for which the serving node keeps a reserve, which is the node's stopped replica from before a quorum recovery."""
+        """The shards for which the serving node keeps a retired copy."""
 
     @_builtins.property
     def code_lost(self) -> _containers.RepeatedCompositeFieldContainer[Global___LostCode]:
         """Up to 100 bundles that the serving node is missing, and that neither its connected peers nor the archive have supplied.
         Empty unless the caller may call ListSpaces.
         """
+
+    @_builtins.property
+    def retired_copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___RetiredCopy]:
+        """The serving node's retired copies. Empty before release 0.5."""
 
     def __init__(
         self,
@@ -618,14 +626,160 @@ class GetStatusResponse(_message.Message):
         shards_reserved: _abc.Iterable[_builtins.int] | None = ...,
         code_lost: _abc.Iterable[Global___LostCode] | None = ...,
         safety_copies_until_ms: _builtins.int = ...,
+        retired_copies: _abc.Iterable[Global___RetiredCopy] | None = ...,
+        has_copies: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetStatusResponse: _TypeAlias = GetStatusResponse  # noqa: Y015
+
+@_typing.final
+class RetiredCopy(_message.Message):
+    """The data of a replica that has left service. Its node keeps it until enough running replicas have that data, it expires, or
+    an operator gives it up.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    LAST_INDEX_FIELD_NUMBER: _builtins.int
+    WHY_FIELD_NUMBER: _builtins.int
+    UNCOVERED_FIELD_NUMBER: _builtins.int
+    EXPIRES_MS_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The shard to which the replica belonged."""
+    last_index: _builtins.int
+    """The Raft index of its last entry, or 0 if the node has not read it yet."""
+    why: _builtins.str
+    """Why it was retired. Empty unless the caller may call ListShards."""
+    uncovered: _builtins.bool
+    """Whether its hash ranges are healthy, but their replicas do not have all of its data."""
+    expires_ms: _builtins.int
+    """When it expires if its hash ranges are healthy from now on, in Unix milliseconds."""
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        last_index: _builtins.int = ...,
+        why: _builtins.str = ...,
+        uncovered: _builtins.bool = ...,
+        expires_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expires_ms", b"expires_ms", "last_index", b"last_index", "shard_id", b"shard_id", "uncovered", b"uncovered", "why", b"why"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RetiredCopy: _TypeAlias = RetiredCopy  # noqa: Y015
+
+@_typing.final
+class KeepRetiredCopiesRequest(_message.Message):
+    """Request message for `AdminService.KeepRetiredCopies`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    KEEP_MS_FIELD_NUMBER: _builtins.int
+    node_id: _builtins.str
+    """The node that has the copies. It must be the serving node."""
+    shard_id: _builtins.int
+    """The shard of the copies."""
+    keep_ms: _builtins.int
+    """The further healthy time after which they expire, at most 3,650 days. An expiry never moves earlier."""
+    def __init__(
+        self,
+        *,
+        node_id: _builtins.str = ...,
+        shard_id: _builtins.int = ...,
+        keep_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["keep_ms", b"keep_ms", "node_id", b"node_id", "shard_id", b"shard_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___KeepRetiredCopiesRequest: _TypeAlias = KeepRetiredCopiesRequest  # noqa: Y015
+
+@_typing.final
+class KeepRetiredCopiesResponse(_message.Message):
+    """Response message for `AdminService.KeepRetiredCopies`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COPIES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___RetiredCopy]:
+        """The copies, with their new expiry."""
+
+    def __init__(
+        self,
+        *,
+        copies: _abc.Iterable[Global___RetiredCopy] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___KeepRetiredCopiesResponse: _TypeAlias = KeepRetiredCopiesResponse  # noqa: Y015
+
+@_typing.final
+class GiveUpRetiredCopiesRequest(_message.Message):
+    """Request message for `AdminService.GiveUpRetiredCopies`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    node_id: _builtins.str
+    """The node that has the copies. It must be the serving node."""
+    shard_id: _builtins.int
+    """The shard of the copies."""
+    def __init__(
+        self,
+        *,
+        node_id: _builtins.str = ...,
+        shard_id: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["node_id", b"node_id", "shard_id", b"shard_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GiveUpRetiredCopiesRequest: _TypeAlias = GiveUpRetiredCopiesRequest  # noqa: Y015
+
+@_typing.final
+class GiveUpRetiredCopiesResponse(_message.Message):
+    """Response message for `AdminService.GiveUpRetiredCopies`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COPIES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___RetiredCopy]:
+        """The copies that were deleted."""
+
+    def __init__(
+        self,
+        *,
+        copies: _abc.Iterable[Global___RetiredCopy] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GiveUpRetiredCopiesResponse: _TypeAlias = GiveUpRetiredCopiesResponse  # noqa: Y015
 
 @_typing.final
 class LostCode(_message.Message):
@@ -6225,8 +6379,8 @@ class SurveyReplicasResponse(_message.Message):
 
     @_builtins.property
     def other_copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___SurvivingReplica]:
-        """A node can have two copies of a shard: a replica and a reserve. `replicas` then lists the better source for a recovery, and
-        this field lists the other copy. Empty before release 0.4.
+        """A node can have a replica and retired copies of one shard. `replicas` then lists the best source for a recovery, and this
+        field lists the others. Empty before release 0.4.
         """
 
     def __init__(
@@ -6486,7 +6640,7 @@ class SurvivingReplica(_message.Message):
     the end of the replica's log, this is the highest index that a checkpoint reflects.
     """
     detached: _builtins.bool
-    """Whether the replica counts toward no quorum, because it has lost its log, is a reserve, or has no configuration yet."""
+    """Whether the replica counts toward no quorum, because it has lost its log, is retired, or has no configuration yet."""
     needs_restart: _builtins.bool
     """Whether the replica is unhealthy for a reason that restarting its node may fix."""
     damaged_through: _builtins.int
@@ -6494,9 +6648,9 @@ class SurvivingReplica(_message.Message):
     unusable. Otherwise 0.
     """
     loaded: _builtins.bool
-    """Whether an unfinished recovery loaded the replica from the archive or from a reserve."""
+    """Whether an unfinished recovery loaded the replica from the archive or from a retired copy."""
     stopped: _builtins.bool
-    """Whether the replica is stopped, because it is a reserve or has lost its log. The data of a stopped replica does not change,
+    """Whether the replica is stopped, because it is retired or has lost its log. The data of a stopped replica does not change,
     so a recovery can copy any hash range from that replica.
     """
     history_gap_after: _builtins.int
@@ -6504,7 +6658,7 @@ class SurvivingReplica(_message.Message):
     history_gap_last: _builtins.int
     """The last entry with missing history, or 0."""
     reserve: _builtins.bool
-    """Whether a recovery has removed the replica."""
+    """Whether this is a retired copy."""
     log_unreadable: _builtins.bool
     """Whether the replica is unusable, and its corrupt log may hide a later timeline."""
     @_builtins.property

@@ -95,6 +95,16 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.SplitShardRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.SplitShardResponse.FromString,
                 _registered_method=True)
+        self.KeepRetiredCopies = channel.unary_unary(
+                '/cluster.v1.AdminService/KeepRetiredCopies',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.KeepRetiredCopiesRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.KeepRetiredCopiesResponse.FromString,
+                _registered_method=True)
+        self.GiveUpRetiredCopies = channel.unary_unary(
+                '/cluster.v1.AdminService/GiveUpRetiredCopies',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.GiveUpRetiredCopiesRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.GiveUpRetiredCopiesResponse.FromString,
+                _registered_method=True)
         self.SurveyReplicas = channel.unary_unary(
                 '/cluster.v1.AdminService/SurveyReplicas',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.SurveyReplicasRequest.SerializeToString,
@@ -408,9 +418,9 @@ class AdminServiceServicer:
     def ChangeStanding(self, request, context):
         """Sets the membership state of a node. If a shard cannot do without the node, for example because the shard would lose its
         quorum, nothing changes and the response lists that shard in `blockers`. A decommissioning node is removed permanently as
-        soon as it has no replicas. Returns NOT_FOUND (reason UNKNOWN_NODE) if the node does not exist, or FAILED_PRECONDITION
-        (reason NODE_REMOVED) if it has been removed. Returns ABORTED (reason STALE_REGISTRY) if the membership changed
-        concurrently, in which case you can retry the call.
+        soon as it has no replicas and, unless it is dead, no retired copies. Returns NOT_FOUND (reason UNKNOWN_NODE) if the node
+        does not exist, or FAILED_PRECONDITION (reason NODE_REMOVED) if it has been removed. Returns ABORTED (reason
+        STALE_REGISTRY) if the membership changed concurrently, in which case you can retry the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -468,6 +478,21 @@ class AdminServiceServicer:
         is idempotent: repeat it with the same `at` until `divided` is true. If `at` is unset, the leader chooses the midpoint of
         the shard's data. Returns NOT_FOUND (reason UNKNOWN_SHARD) if the shard does not exist. Returns FAILED_PRECONDITION (reason
         INVALID_SPLIT) if the shard cannot be split at the key hash `at`, or is already being split at a different hash.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def KeepRetiredCopies(self, request, context):
+        """Postpones the expiry of this node's retired copies of a shard. Node-local. Returns INVALID_ARGUMENT if it has none.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GiveUpRetiredCopies(self, request, context):
+        """Permanently deletes this node's retired copies of a shard, even if no replica has their data. Node-local. Returns
+        INVALID_ARGUMENT if it has none.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -966,6 +991,16 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.SplitShard,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.SplitShardRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.SplitShardResponse.SerializeToString,
+            ),
+            'KeepRetiredCopies': grpc.unary_unary_rpc_method_handler(
+                    servicer.KeepRetiredCopies,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.KeepRetiredCopiesRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.KeepRetiredCopiesResponse.SerializeToString,
+            ),
+            'GiveUpRetiredCopies': grpc.unary_unary_rpc_method_handler(
+                    servicer.GiveUpRetiredCopies,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.GiveUpRetiredCopiesRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.GiveUpRetiredCopiesResponse.SerializeToString,
             ),
             'SurveyReplicas': grpc.unary_unary_rpc_method_handler(
                     servicer.SurveyReplicas,
@@ -1558,6 +1593,60 @@ class AdminService:
             '/cluster.v1.AdminService/SplitShard',
             cluster_dot_v1_dot_admin__pb2.SplitShardRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.SplitShardResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def KeepRetiredCopies(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/KeepRetiredCopies',
+            cluster_dot_v1_dot_admin__pb2.KeepRetiredCopiesRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.KeepRetiredCopiesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GiveUpRetiredCopies(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/GiveUpRetiredCopies',
+            cluster_dot_v1_dot_admin__pb2.GiveUpRetiredCopiesRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.GiveUpRetiredCopiesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -120,3 +120,19 @@ async def test_a_change_waits_for_an_election(
     node.answers |= {"ChangeStanding": [answer("DRAINING")], "SetMaintenance": [{}]}
     done = await typed(node, tmp_path, "node", *command.split())
     assert done.code == Exit.DONE, done.err
+
+
+@pytest.mark.parametrize(
+    ("uncovered", "remedy"), [(False, "repair what moot status reports"), (True, "moot shards retired give-up 3 --node n2")]
+)
+async def test_decommission_names_the_retired_copies_that_it_waits_for(tmp_path: Path, uncovered: bool, remedy: str) -> None:
+    async with scripted("n1", "n2") as (n1, n2):
+        n2.answers["GetStatus"] = [{"node_id": "n2", "retired_copies": [{"shard_id": 3, "uncovered": uncovered}]}]
+        leaving = answer("DECOMMISSIONING", nodes=["n2"])
+        n1.answers["ChangeStanding"] = [leaving, leaving, leaving, answer("REMOVED", nodes=["n2"])]
+        status = await typed(n1, tmp_path, "node", "decommission", "n2", "--status")
+        waited = await typed(n1, tmp_path, "node", "decommission", "n2")
+    assert (status.code, waited.code) == (Exit.NO, Exit.DONE)
+    for each in (status, waited):
+        assert "n2 still has retired copies of shard 3" in each.out
+        assert remedy in each.out

@@ -506,12 +506,6 @@ def test_safety_copies_are_only_a_note() -> None:
     assert "on 2 nodes until 1970-01-02" in found["text"]
 
 
-def test_a_reserve_is_a_warning_to_keep_the_disk() -> None:
-    (found,) = findings({**cluster_of(), "reserves": {"n1": [2]}}, 0)
-    assert (found["severity"], found["text"]) == ("warning", "n1 keeps a reserve of shard 2 from before a recovery or move")
-    assert found["next"].startswith("keep the disk of n1")
-
-
 def test_an_unfinished_recovery_is_a_finding_with_the_command_that_continues_it() -> None:
     (found,) = findings({**cluster_of(), "recovery_unfinished": ["n2", "n3"]}, 0)
     assert (found["severity"], found["next"]) == ("error", "continue it: moot shards recover --lost n2,n3 --dry-run")

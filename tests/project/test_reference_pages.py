@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from cluster.cli import commands_page, metrics_page
 from cluster.cli.app import COMMANDS
@@ -25,11 +27,16 @@ def test_cli_reference_is_up_to_date() -> None:
     assert commands_page.page() == CLI, "run `make pages`"
 
 
+def command_names(path: str, declared: Any) -> Iterator[str]:
+    yield path
+    if isinstance(declared, Group):
+        yield from (f"{path} {command}" for commands in declared.modules.values() for command in commands.split())
+        for name, group in declared.groups.items():
+            yield from command_names(f"{path} {name}", group)
+
+
 def test_cli_reference_has_every_command() -> None:
-    expected = {f"moot {name}" for name in COMMANDS}
-    for name, group in COMMANDS.items():
-        if isinstance(group, Group):
-            expected |= {f"moot {name} {command}" for commands in group.modules.values() for command in commands.split()}
+    expected = {each for name, declared in COMMANDS.items() for each in command_names(f"moot {name}", declared)}
     assert set(re.findall(r"^#+ (moot .+)$", CLI, flags=re.MULTILINE)) == expected
 
 

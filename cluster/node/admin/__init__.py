@@ -15,6 +15,7 @@
 | `upgrade.py` | finalizes a rolling upgrade to this release |
 | `recovery.py` | recovers shards from permanent quorum loss |
 | `safety_copy.py` | saves a copy of the data directory before such a recovery |
+| `retired_copies.py` | describes, keeps and gives up retired copies |
 | `held_alarms.py` | releases the alarms and asks of a restored cluster |
 | `document_time.py` | reports and corrects document time that is ahead of the clocks |
 | `spaces.py` | deploys and rolls back the code of spaces |

@@ -4,13 +4,15 @@ The state change itself moves nothing: the node transfers its leaderships (`clus
 controller moves its replicas. Any node can serve these calls from its shard map, which is at most about a second stale.
 
 Invariant: a node is removed only if it is being decommissioned and the shard map has no replica on it. The system document
-checks both again. It is also kept while other nodes are fetching code, because it may have the last copy.
+checks both again. It is also kept while other nodes are fetching code, because it may have the last copy, and until it reports
+that its retired copies are gone, unless it is dead or distrusted.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 
 from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, InvalidRequest, NodeRemoved
@@ -18,9 +20,11 @@ from cluster.gossip.messages import State
 from cluster.ids import SYSTEM_SHARD, NodeId
 from cluster.logs import log_event
 from cluster.node.admin.context import Row
+from cluster.node.admin.node_calls import AskNode, call_node
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.system_document import SystemDocumentClient
 from cluster.placement.drain import Blocker, Others, blocks_decommission, blocks_drain
+from cluster.shard.system.program import OPERATOR
 from cluster.shardmap import nodes as registry
 from cluster.shardmap.nodes import Nodes, Standing
 
@@ -106,8 +110,25 @@ def _standing_row(core: NodeCore, name: str, named: Nodes, blockers: list[Blocke
     }
 
 
-async def remove_empty_nodes(core: NodeCore, system_document: SystemDocumentClient) -> None:
-    """Remove decommissioned nodes once they are empty. Runs on every node, but acts only on the system shard's leader."""
+async def ask_for_copies(ask: AskNode, node: NodeId) -> bool:
+    """Ask a node whether it has replica data. Release 0.4 reports only its retired copies. Raises ClusterError."""
+    try:
+        status = await call_node(ask, node, "GetStatus", {}, str(OPERATOR))
+    except InvalidRequest:  # release 0.1 serves no such calls, and retires nothing
+        return False
+    return bool(status.get("has_copies") or status.get("shards_reserved"))
+
+
+async def remove_empty_nodes(
+    core: NodeCore,
+    system_document: SystemDocumentClient,
+    nodes: Callable[[], list[NodeStatus]],
+    has_copies: Callable[[NodeId], Awaitable[bool]],
+) -> None:
+    """Remove decommissioned nodes once they are empty. Runs on every node, but acts only on the system shard's leader.
+
+    has_copies: see `ask_for_copies`.
+    """
     checks: dict[NodeId, int] = {}
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
@@ -115,6 +136,8 @@ async def remove_empty_nodes(core: NodeCore, system_document: SystemDocumentClie
         checks = {node: checks.get(node, 0) + 1 for node in _empty_nodes(core)} if leads else {}
         for node in [node for node, count in checks.items() if count >= EMPTY_CHECKS_MIN]:
             try:
+                if not _is_written_off(core, nodes(), node) and await has_copies(node):
+                    continue
                 await system_document.send("node", {"do": "standing", "node": node, "standing": Standing.REMOVED})
                 _log.info(
                     "removed node %(peer)s from the cluster, because it has no replicas left",
@@ -124,6 +147,13 @@ async def remove_empty_nodes(core: NodeCore, system_document: SystemDocumentClie
                 _log.info(
                     "cannot remove node %(peer)s yet: %(why)s", log_event("node_not_removed", peer=node, why=error.message)
                 )
+
+
+def _is_written_off(core: NodeCore, nodes: list[NodeStatus], node: NodeId) -> bool:
+    """Whether the cluster cannot use a node's retired copies, because the node is dead or distrusted."""
+    known = core.metadata.current.access.node(node)
+    is_running = any(each.node == node and each.state in (State.ALIVE, State.SUSPECT) for each in nodes)
+    return not is_running or (known is not None and known.distrusted)
 
 
 def _empty_nodes(core: NodeCore) -> list[NodeId]:

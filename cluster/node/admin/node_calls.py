@@ -31,7 +31,7 @@ Answer = Callable[[str, Row, str], Awaitable[Row]]
 """Runs a method of AdminService for a principal. Raises ClusterError."""
 
 
-ANSWERS: Final = 3
+ANSWERS: Final = 4
 """The version of the admin response schema. Incremented by each release that adds response fields."""
 ADDED: Final = {
     "GetStatus": {
@@ -56,6 +56,8 @@ ADDED: Final = {
         "shards_reserved": 3,
         "code_lost": 3,
         "safety_copies_until_ms": 3,
+        "retired_copies": 4,
+        "has_copies": 4,
     },
     "ListNodes": {"nodes.vitals.files_short": 2, "routers": 3},
     "ListHalted": {"halted.kind": 3, "frozen": 3, "logs": 3},

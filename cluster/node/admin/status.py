@@ -21,6 +21,7 @@ from cluster.core.node_core import NodeCore
 from cluster.core.replicas.lagging import Lagging
 from cluster.gossip.messages import Load, State
 from cluster.ids import NodeId, Principal, ShardId, name_of
+from cluster.node.admin import retired_copies
 from cluster.node.admin.context import AdminContext, Row, in_pieces, to_row
 from cluster.node.admin.document_time import documents_ahead
 from cluster.node.admin.leader_messages import Maintenance
@@ -61,6 +62,8 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     useful = Tolerance(voters, alive - no_help) if no_help else tolerance  # they are alive, but do not count toward a quorum
     ahead_ms, right_in_ms = await documents_ahead(core)
     served = not leaderless and not under_replicated and core.metadata.current.version > 0
+    access = core.metadata.current.access
+    is_observer = not access.secure or access.allows(Principal.parse(principal), Role.OBSERVER)
     return {
         "cluster_id": context.cluster_id,
         "node_id": core.node,
@@ -77,8 +80,12 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         ),
         "recovery_unfinished": sorted(core.recovery.unfinished(core.routes.is_led)),
         "shards_reserved": core.recovery.reserved,
+        "retired_copies": [
+            retired_copies.describe(each, context.wall_ms(), with_reason=is_observer) for each in core.custody.copies()
+        ],
+        "has_copies": core.has_copies,
         "safety_copies_until_ms": max((each.expires_ms for each in context.safety_copies.existing()), default=0),
-        "code_lost": _lost_code(core, principal),
+        "code_lost": _lost_code(core) if is_observer else [],
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
         "copies_wanted": core.metadata.current.placement.replication_factor,
@@ -228,11 +235,8 @@ def _clocks_ahead_ms(core: NodeCore) -> Mapping[NodeId, int]:
     return {node: round(ms - median_ms) for node, ms in {**ahead_ms, core.node: 0.0}.items()}
 
 
-def _lost_code(core: NodeCore, caller: str) -> list[Row]:
-    """Return the code that this node cannot obtain, current code first, if the caller may list spaces."""
-    access = core.metadata.current.access
-    if access.secure and not access.allows(Principal.parse(caller), Role.OBSERVER):
-        return []
+def _lost_code(core: NodeCore) -> list[Row]:
+    """Return the code that this node cannot obtain, current code first."""
     rows: dict[bytes, Row] = {code: {"code_hash": code, "spaces": [], "current": False} for code in core.find_lost_code()}
     for space in core.metadata.current.spaces if rows else ():
         for code in rows.keys() & {each.code_hash for each in space.walked}:

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock, Mock
 
+import pytest
+
+from cluster.access import Access, NodeAccess
+from cluster.errors import Unavailable
+from cluster.gossip.messages import State
 from cluster.ids import NodeId, ShardId
+from cluster.node.admin import drain
 from cluster.node.admin.drain import _empty_nodes, change_standing
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.nodes import RegisteredNode, Standing
@@ -39,3 +47,26 @@ def test_no_node_is_removed_while_a_shard_has_no_leader() -> None:
     for shard in core.router.map.shards:
         core.router.hint(shard.shard, leader.name)
     assert _empty_nodes(core) == []
+
+
+@pytest.mark.parametrize(
+    ("state", "distrusted", "has_copies", "is_removed"),
+    [
+        (State.ALIVE, False, False, True),
+        (State.ALIVE, False, True, False),
+        (State.SUSPECT, False, Unavailable("no connection"), False),
+        (State.DEAD, False, Unavailable("no connection"), True),
+        (State.ALIVE, True, True, True),
+    ],
+)
+async def test_a_running_node_is_removed_only_once_it_reports_no_copies(monkeypatch, state, distrusted, has_copies, is_removed):
+    n4, checks = NodeId("n4"), drain.EMPTY_CHECKS_MIN
+    monkeypatch.setattr(drain, "CHECK_EVERY_S", 0)
+    monkeypatch.setattr(drain, "_empty_nodes", Mock(side_effect=[*checks * [[n4]], asyncio.CancelledError]))
+    core, system_document = Mock(node="n1"), AsyncMock()
+    core.routes.leader.return_value = "n1"
+    core.metadata.current.access = Access(nodes=(NodeAccess(n4, distrusted=distrusted),))
+    nodes = Mock(return_value=[SimpleNamespace(node=n4, state=state)])
+    with pytest.raises(asyncio.CancelledError):
+        await drain.remove_empty_nodes(core, system_document, nodes, AsyncMock(side_effect=[has_copies]))
+    assert system_document.send.called == is_removed
