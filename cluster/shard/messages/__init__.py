@@ -5,5 +5,6 @@ items          queries about messages between documents
 files          messages about large files
 placement      reports to the placement controller, and its orders
 halts          messages about a command that has halted a replica or parked a document
+copies         messages about retired copies
 divergence     messages about documents whose replicas have diverged
 """
