@@ -73,7 +73,7 @@ def test_a_move_waits_for_history_that_a_busy_node_gives_later() -> None:
     (new,) = world.others(old)
     old.core.changes.move_step(SHARD, old.name, new.name, world.now_ms)
     world.run_until(lambda: SHARD in new.core.replicas and new.core.replicas[SHARD].stored.lacking is not None)
-    old.core._transfers._bucket.charge(25 * world.core.snapshot_bytes_per_second, world.now_ms)
+    old.core._transfers.bucket.charge(25 * world.core.snapshot_bytes_per_second, world.now_ms)
     world.run(20_000)
     move(world, old.name, new.name)
     assert new.core.replicas[SHARD].stored.lacking is None

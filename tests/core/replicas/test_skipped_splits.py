@@ -108,7 +108,7 @@ def bereft_behind_a_split(*, planned_there: bool = True, reserve: bool = False) 
             late.ignore(kind, lambda item: leader.up and item.shard == SYSTEM_SHARD)
     world.run_until(lambda: has_skipped(late))
     if not reserve:
-        late.core._lifecycle._aside.erase(PARENT)
+        late.core.custody.give_up(PARENT)
     leader.crash()
     world.run(2_000)
     assert bool(late.core.metadata.current.shard_map.splits) == planned_there

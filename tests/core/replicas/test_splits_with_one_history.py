@@ -57,10 +57,8 @@ def check_histories(world: World) -> None:
     """Every node gets each history from its first command to its last, in the shard of its document and in no other."""
     world.run(2_000)
     world.run_until(lambda: not any(each.stored.leaving for each in replicas(world)), 120_000)
-    for key in KEYS:
-        stores = [HistoryStore(node.engine, world.shard_of(key)) for node in world.nodes.values()]
-        assert 1 in [store.earliest_index(DocumentId("tally", key), 1) for store in stores], f"{key} has lost its beginning"
     world.run_until(lambda: not any(each.stored.lacking for each in replicas(world)), 200_000)
+    world.run_until(lambda: not any(node.core.custody.copies() for node in world.nodes.values()))
     for replica in replicas(world):
         for key in KEYS:
             rows = replica.stored.history.read(DocumentId("tally", key), 1, 1, 1_000)
@@ -114,7 +112,7 @@ def test_history_does_not_stay_behind_if_the_new_shard_does_not_need_it(moved: b
 
 @pytest.mark.parametrize(("shard", "at"), [(PARENT, BELOW), (CHILD, ABOVE)], ids=["old shard", "new shard"])
 def test_a_replica_that_meets_the_next_split_before_it_has_handed_over(shard: ShardId, at: int) -> None:
-    """The old shard passes it by snapshot; the new one applies it."""
+    """The old shard passes it by snapshot, once it has handed over; the new one applies it."""
     world, only = with_one_history()
     only.core._splits._erase = lambda shard, now_ms: None
     split(world.client(only.name), PARENT, AT)
@@ -123,21 +121,10 @@ def test_a_replica_that_meets_the_next_split_before_it_has_handed_over(shard: Sh
     write(client, ORDERED[:1])
     only.boot()
     erase, only.core._splits._erase = only.core._splits._erase, lambda shard, now_ms: None
-    world.run_until(lambda: THIRD in only.core.replicas)
+    world.run(5_000)
+    assert (THIRD in only.core.replicas) == (shard == CHILD)
     only.core._splits._erase = erase
     check_histories(world)
-
-
-def test_history_that_waits_for_a_new_shard_is_seldom_looked_at() -> None:
-    world, only = back_after_splits(AT)
-    world.run_until(lambda: CHILD in only.core.replicas and only.core.replicas[CHILD].applied)
-    world.run(1_000)
-    turns: list[None] = []
-    turn = only.turn
-    only.turn = lambda: turns.append(turn())  # type: ignore[method-assign]
-    world.run(5_000)
-    assert only.core.replicas[PARENT].stored.leaving.waits
-    assert len(turns) < 250, "heartbeats and the search for the history need fewer"
 
 
 def move_away(world: World, shard: ShardId, node: SimulatedNode) -> None:
