@@ -36,7 +36,7 @@ EXCEPTIONS = {
     },
     "an unfinished copy": {
         *("CopiesAside.cancel", "SplitExecutor._forget_copies", "SplitStaging._copy", "SplitStaging.step"),
-        *("StoredShard.begin", "StoredShard.give_up"),
+        *("CopiesAside.put_back", "StoredShard.begin", "StoredShard.give_up"),
     },
     "the original of a copy that has moved": {"CopiesAside._rest", "CopiesAside._step"},
     "a range that the local child has, or that `Narrowing.may_drop` has released": {

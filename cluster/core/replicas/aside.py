@@ -156,8 +156,9 @@ class CopiesAside:
         self._begin(record, keeps_original=True, fault=replica.health.damaged or replica.health.diverged)
 
     def put_back(self, place: ShardId) -> None:
-        """Start to move a copy back to the keys of its shard, which must hold no data."""
+        """Start to move a copy back to the keys of its shard, which must hold no replica."""
         aside = self._held.aside[place]
+        self._held.erase(aside.shard)  # a split that has staged its documents there would create the shard during the move
         self._held.save_aside(replace(aside, phase=Phase.RETURNING))
         self._moving[aside.shard] = _Move(place)
         self._schedule.parts_called = self.busy = True
