@@ -617,7 +617,7 @@ def line_of_corrupt_copy_unknown(patch: Patch) -> None:
 
 @mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")
 def ceded_range_erased(patch: Patch) -> None:
-    snapshot_narrows_freely(patch)
+    patch.set(quorum_recovery.QuorumRecovery, "preserve", lambda *_, **__: None)
 
 
 @mutant("an idle shard does not correct a shard map that a recovery has reverted", _in("ceded-range-lost"), checker="repairs")
@@ -658,7 +658,7 @@ def pending_cession_given_up(patch: Patch) -> None:
     before = patch.set(recovery_ranges._Walk, "_skip", skip)
     patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())  # that check would refuse the plan too
     patch.set(Continuations, "losing", lambda *arguments: iter(()))  # so would this one
-    snapshot_narrows_freely(patch)  # the range would continue from a retired copy
+    ceded_range_erased(patch)  # the range would continue from a retired copy
 
 
 @mutant("`moot status` believes a shard map that lacks the last moves", _in("unreported-moves"), checker="repairs")

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -193,15 +193,6 @@ class Stage:
                 row.handle(node, item, now_ms)
 
         inbox.rows = {**inbox.rows, RaftItem: row._replace(handle=handle)}
-
-    @contextmanager
-    def ignoring(self, name: NodeId, kind: type) -> Iterator[None]:
-        """Make a node drop all messages of one kind for the duration of a block."""
-        inbox = self.world.nodes[name].core._inbox
-        rows = inbox.rows
-        self._ignore(name, kind)
-        yield
-        inbox.rows = rows
 
     def _ignore(self, name: NodeId, kind: type) -> None:
         inbox = self.world.nodes[name].core._inbox
