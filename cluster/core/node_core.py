@@ -244,7 +244,7 @@ class NodeCore:
         retired_history = RetiredHistory(
             context, transfers.bucket, config.snapshot_chunk_bytes, copies_aside.place_with, history_of
         )
-        witnesses = Witnesses(context, files, self._held, retired_history)
+        self.witnesses = witnesses = Witnesses(context, files, self._held, retired_history)
         self.custody = Custody(context, self._held, copies_aside, witnesses, read_salvage)
         narrowing = Narrowing(context, self._held, copies_aside, self.custody, witnesses)
         self._lost_logs = LostLogs(context, self._held, self.custody, self.changes, read_salvage, blank=blank)

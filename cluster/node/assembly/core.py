@@ -18,6 +18,7 @@ from cluster.core.deploy.analyses import AnalysedLoader
 from cluster.core.node_core import CoreConfig, NodeCore
 from cluster.core.placement.controller import LivenessSince
 from cluster.core.replicas.halts import HALTS_PROTOCOL_VERSION
+from cluster.core.replicas.witnesses import COPIES_PROTOCOL_VERSION
 from cluster.ids import NodeId
 from cluster.node.assembly.storage import Storage
 from cluster.node.divergence_hook import loader_for
@@ -107,6 +108,7 @@ def build_core(
     )
     HaltLog().attach(core)
     core.halts.knows_halts = lambda peer: peer_version(peer) >= HALTS_PROTOCOL_VERSION
+    core.witnesses.knows_copies = lambda peer: peer_version(peer) >= COPIES_PROTOCOL_VERSION
     core.placement.controller.gossip_liveness = gossip_liveness
     core.placement.controller.full_nodes = full_nodes
     if core.archiver is not None:
