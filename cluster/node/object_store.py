@@ -26,6 +26,7 @@ from cluster.archive.objects import ObjectGone, seal
 from cluster.config import ARCHIVE
 from cluster.durable_files import sync_directory
 from cluster.errors import ArchiveDamaged, ConfigurationInvalid, Unavailable
+from cluster.node.archive_mount import ArchiveMount
 from cluster.node.folder_objects import FolderStore, create_file
 from cluster.own_folders import tighten
 from cluster.security.archive_keys import NO_KEYS, ArchiveKeys
@@ -74,11 +75,19 @@ class ObjectStore:
 
     credentials: `environment` or `machine`, as in the setting `archive_credentials`.
     keys: the keys that encrypt and decrypt objects.
+    mount_file: where to remember the mount point of a directory across restarts.
 
     Raises ConfigurationInvalid if the URL is invalid, or if the credentials or the library are missing.
     """
 
-    def __init__(self, url: str, cluster: str, credentials: str = "environment", keys: ArchiveKeys = NO_KEYS) -> None:
+    def __init__(
+        self,
+        url: str,
+        cluster: str,
+        credentials: str = "environment",
+        keys: ArchiveKeys = NO_KEYS,
+        mount_file: Path | None = None,
+    ) -> None:
         if not url or url not in ARCHIVE:
             raise ConfigurationInvalid(
                 f"{url!r} is not a valid archive location; expected {ARCHIVE}", field="archive", value=url, legal=ARCHIVE
@@ -87,8 +96,7 @@ class ObjectStore:
         self._cluster = cluster
         self._keys = keys
         self._root = _folder(url)
-        self._mount: Path | None = None
-        """The innermost mount point that the local root has been seen on."""
+        self._mount = None if self._root is None else ArchiveMount(self._root, mount_file)
         self._library: Any = None if self._root is not None else _library()
         self._remote = None if self._root is not None else _open(self._library, url, credentials)
 
@@ -269,19 +277,13 @@ class ObjectStore:
         return f"{self._cluster}/{name}"
 
     def _client(self) -> Any:
-        """Return the store. A local root is checked on every call and never created, because it may be unmounted.
-
-        An unmounted mount point looks like an emptied archive, which the nodes would refill and offload documents to.
-        """
-        if self._root is None:
+        """Return the store. A local root is checked on every call and never created, because it may be unmounted."""
+        if self._root is None or self._mount is None:
             return self._remote
-        if not self._root.is_dir():
-            raise self._unavailable(FileNotFoundError("the directory does not exist"))
-        root = self._root.resolve()
-        mount = next(each for each in (root, *root.parents) if os.path.ismount(each))
-        if self._mount is not None and mount in self._mount.parents:
-            raise self._unavailable(OSError(f"{self._mount} is no longer mounted; mount it, or restart to use it as it is"))
-        self._mount = mount
+        try:
+            self._mount.check()
+        except OSError as error:
+            raise self._unavailable(error) from None
         return FolderStore(self._root)
 
     def _make_durable(self, name: str) -> None:

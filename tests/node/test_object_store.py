@@ -11,6 +11,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import boto3
@@ -24,7 +25,9 @@ from cluster.cli.app import app
 from cluster.client import connect
 from cluster.errors import ConfigurationInvalid, Unavailable
 from cluster.node import object_store
+from cluster.node.archive_mount import MOUNT_FILE
 from cluster.node.folder_objects import DRAFTS_KEPT_S
+from cluster.node.node import Node
 from cluster.node.object_store import Created, ObjectStore
 from cluster.security.archive_keys import NO_KEYS, ArchiveKeys, KeyMissing
 from tests.core.archiving.store import add, started
@@ -241,6 +244,30 @@ def test_an_unmounted_folder_is_not_taken_for_an_empty_archive(tmp_path, monkeyp
             call()
     mounts.add(mount)
     assert store.create("a", b"") is Created.NEW
+
+
+@pytest.mark.parametrize("change", ["mounted", "file deleted", "another archive"])
+def test_a_node_that_starts_with_its_archive_unmounted_does_not_write_to_it(tmp_path, monkeypatch, change):
+    archive, data = tmp_path.resolve() / "nas", tmp_path / "data"
+    (archive / "other").mkdir(parents=True)
+    data.mkdir()
+    mounts = {archive}
+    monkeypatch.setattr(os.path, "ismount", lambda path: path in mounts or path == path.parent)
+
+    def started(folder):
+        config = SimpleNamespace(archive=str(folder), archive_key_file="", archive_credentials="environment", data_dir=data)
+        return Node._object_store(SimpleNamespace(config=config)).of("c1")
+
+    assert not started(archive).has("a")
+    mounts.clear()
+    with pytest.raises(Unavailable, match=f"no longer mounted.* delete {data / MOUNT_FILE}"):
+        started(archive).create("a", b"")
+    assert not (archive / "c1").exists()
+    if change == "mounted":
+        mounts.add(archive)
+    elif change == "file deleted":
+        (data / MOUNT_FILE).unlink()
+    assert started(archive / "other" if change == "another archive" else archive).create("a", b"") is Created.NEW
 
 
 def test_an_unreadable_folder_is_not_taken_for_an_empty_one(tmp_path):
