@@ -381,6 +381,13 @@ class HistoryTrimmed(RejectedError):
     """
 
 
+class HistoryGap(RejectedError):
+    """The request needs commands that are missing from the document's history. The current state is unaffected.
+
+    first, last: the positions of the first and the last missing command.
+    """
+
+
 class NoReplica(RejectedError):
     """The queried node has no replica of the shard.
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.doc import place
-from cluster.cli.doc_history import Source, history_of, reading, write_export
+from cluster.cli.doc_history import Source, reading, state_of, write_export
 from cluster.cli.doc_past import Epoch, Viewer, principal_named
 from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, document_of
@@ -48,7 +48,7 @@ def fork(
         raise WrongUsage("exactly one of --output and --to is required", next_step="--output FILE, or --to SPACE/KEY")
     who = principal_named(viewer)
     target = document_of(to) if to else None
-    exported = history_of(source, cluster, (epoch, index) if index else None)
+    exported = state_of(source, cluster, epoch, index)
     with reading():
         position, _ = position_at(exported, index, epoch)
         forked = cut(exported, position)

@@ -34,11 +34,23 @@ from cluster.command_errors import Exit, Unreachable, WrongUsage
 from cluster.errors import ClusterError, InvalidName
 from cluster.ids import DocumentId, Position
 from cluster.overview.calls import REFUSALS, Place, ask_all
-from cluster.overview.history import begins, exported_history, holder_of, holders_of, read_end, read_history, what_of
+from cluster.overview.gateways import gateways
+from cluster.overview.history import (
+    Listing,
+    archive_warning,
+    best_export,
+    can_start,
+    exported_history,
+    exported_state,
+    holders_of,
+    list_commands,
+    what_of,
+)
 from cluster.overview.rows import row_of
 from cluster.overview.words import counted, moment
 from cluster.own_folders import private
-from cluster.replay.file import command_row, read_export
+from cluster.replay.file import position_of, read_export
+from cluster.replay.gaps import replayable
 from cluster.replay.verify import replay as replay_export
 
 BEGINNING: Final = (1, 1)
@@ -119,10 +131,11 @@ def log(
     export: Annotated[
         Path | None, typer.Option("--export", help="File to write the full history and its code to, for `moot doc replay`.")
     ] = None,
-) -> None:
+) -> Exit:
     """Show the history of a document: each command with its sender, time and outcome.
 
-    Exit codes: 0 success. 3 no node is reachable. 4 no such document, or the requested range is no longer retained.
+    Exit codes: 0 success. 1 some commands in the range are missing from every replica; the others are shown. 3 no node is
+    reachable. 4 no such document, the requested range is no longer retained, or a gap prevents the export.
 
     Example: moot doc log chat/lobby --last 20; moot doc log chat/lobby --export lobby.json
     """
@@ -131,27 +144,28 @@ def log(
         raise WrongUsage("--last cannot be combined with --from or --limit")
     if export is not None:
         _export(target, export, cluster)
-        return
+        return Exit.DONE
 
-    async def ask() -> tuple[list[Any], Any]:
-        holder = await holder_of(cluster.places, target)
-        if last is not None:
-            return await read_end(holder, target, epoch, last)
-        return await read_history(holder, target, epoch, first, limit, archived=True)
-
-    commands, answer = run(ask())
-    if answer.archive_trouble:
-        warn(answer.archive_trouble)
+    listing = run(list_commands(cluster.places, target, epoch, first, limit, last))
+    answer, rows = listing.answer, listing.rows
     if wants_json():
-        position = Position(answer.position.epoch, answer.position.index)
-        rows = [command_row(each) for each in commands]
-        print_json({"document": str(target), "position": place(position), "earliest": answer.earliest_index, "commands": rows})
-        return
+        gaps = [{"first": place(gap.first), "last": place(gap.last)} for gap in listing.gaps]
+        head = {"document": str(target), "position": place(listing.position), "earliest": answer.earliest_index}
+        print_json(head | {"commands": rows, "gaps": gaps})
+    else:
+        _print_commands(listing, epoch)
+    if answer.archive_trouble:
+        warn(archive_warning(answer.archive_trouble))
+    for gap in listing.gaps:
+        warn(gap.error(target).message)
+    return Exit.NO if listing.gaps else Exit.DONE
+
+
+def _print_commands(listing: Listing, epoch: int) -> None:
     shown = table(">position", "=time (UTC)", "=who", "what", "ended", "answer")
-    for each in commands:
-        row = command_row(each)
+    for row in listing.rows:
         shown.add(
-            f"{each.position.epoch}.{each.position.index}",
+            str(position_of(row)),
             moment(row["time_ms"], seconds=True),
             row["sender"],
             one_line(shortened(what_of(row), 80)),
@@ -159,17 +173,18 @@ def log(
             one_line(shortened(row["answer"], 40)),
         )
     out.print(shown)
-    oldest = commands[0].position if commands else None
-    is_earliest = oldest and (oldest.epoch, oldest.index) == (answer.epochs[0], answer.earliest_index)
-    if is_earliest and not begins(commands[0]) and not answer.archive_trouble:
+    answer, current = listing.answer, listing.position
+    if listing.is_truncated and position_of(listing.rows[0]).epoch == answer.epochs[0] and not answer.archive_trouble:
         say("nothing older is kept", "dim")
-    last = commands[-1].position.index if commands else 0
-    if last < answer.position.index and (not epoch or epoch == answer.position.epoch):
-        say(f"up to {answer.position.index}: --from {last + 1}", "dim")
+    last = position_of(listing.rows[-1]).index if listing.rows else 0
+    if last < current.index and epoch in (0, current.epoch) and all(gap.last != current for gap in listing.gaps):
+        say(f"up to {current.index}: --from {last + 1}", "dim")
 
 
 def _export(target: DocumentId, path: Path, cluster: Cluster) -> None:
     exported = run(exported_history(cluster.places, target, BEGINNING, warn))
+    if not can_start(exported):
+        warn(f"the start of the history of {target} is missing, so the file cannot be replayed")
     write_export(exported, path)
     count = len(exported["commands"])
     if_json({"document": str(target), "file": str(path), "commands": count, "whole": exported["whole"]})
@@ -183,9 +198,9 @@ def write_export(exported: dict[str, Any], path: Path) -> None:
         file.write(json.dumps(exported, ensure_ascii=False) + "\n")
 
 
-def warn(trouble: str) -> None:
-    """Warn that older commands are missing because the archive is unreadable."""
-    err.print(Text(f"older commands are in the archive, which cannot be read now: {trouble}", style="yellow"), soft_wrap=True)
+def warn(warning: str) -> None:
+    """Warn that a history is incomplete."""
+    err.print(Text(warning, style="yellow"), soft_wrap=True)
 
 
 @contextmanager
@@ -197,21 +212,46 @@ def reading() -> Iterator[None]:
         raise WrongUsage(error.message, state="nothing was changed", reason=error.reason) from None
 
 
-def history_of(source: str, cluster: Cluster, back_to: tuple[int, int] | None = None) -> dict[str, Any]:
+def history_of(
+    source: str, cluster: Cluster, back_to: tuple[int, int] | None = None, until: tuple[int, int] = (0, 0)
+) -> dict[str, Any]:
     """Load a history from a file, or from the cluster if `source` is not a file. Raises CommandFailed and ClusterError.
 
-    back_to: as in `exported_history`.
+    back_to, until: as in `best_export`.
     """
     if Path(source).is_file():
-        with named_file("read", source), reading():
-            return read_export(Path(source))
+        return _from_file(source, until)
+    document = _named_document(source)
+
+    async def fetch() -> dict[str, Any]:
+        return (await best_export(await gateways(cluster.places), document, back_to, until)).unwrap(warn)
+
+    return run(fetch())
+
+
+def state_of(source: str, cluster: Cluster, epoch: int = 0, index: int = 0) -> dict[str, Any]:
+    """Like `history_of`, for a command that needs only the state at one position. See `exported_state`."""
+    if Path(source).is_file():
+        return _from_file(source, (epoch, index))
+    document = _named_document(source)
+    return run(exported_state(cluster.places, document, (epoch, index), warn))
+
+
+def _from_file(source: str, until: tuple[int, int]) -> dict[str, Any]:
+    with named_file("read", source), reading():
+        exported, gaps = replayable(read_export(Path(source)), *until)
+    for gap in gaps:
+        warn(gap.error(exported["document"]).message)
+    return exported
+
+
+def _named_document(source: str) -> DocumentId:
     try:
-        document = DocumentId.parse(source)
+        return DocumentId.parse(source)
     except InvalidName:
         raise WrongUsage(
             f"cannot read {source}: it is neither a file nor a SPACE/KEY address", state="nothing was changed"
         ) from None
-    return run(exported_history(cluster.places, document, back_to, warn))
 
 
 @command

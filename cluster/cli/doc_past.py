@@ -12,7 +12,7 @@ import typer
 from rich.text import Text
 
 from cluster.cli.doc import place
-from cluster.cli.doc_history import Source, history_of, reading
+from cluster.cli.doc_history import Source, history_of, reading, state_of
 from cluster.cli.output import command, if_json, one_line, out, print_json, say, shortened, show_json, table, wants_json
 from cluster.cli.reach import Cluster
 from cluster.command_errors import Exit, WrongUsage
@@ -58,7 +58,7 @@ def show(
     Example: moot doc show chat/lobby --at 17 --as alice@acme; moot doc show lobby.json --at 17
     """
     who = principal_named(viewer)
-    exported = history_of(source, cluster, (epoch, index) if index else None)
+    exported = state_of(source, cluster, epoch, index)
     with reading():
         position, instance = at(exported, index, epoch)
         value = shown(instance, who)
@@ -83,7 +83,7 @@ def diff(
     Example: moot doc diff chat/lobby --from 3 --to 9 --as alice@acme
     """
     who = principal_named(viewer)
-    exported = history_of(source, cluster, (epoch, first))
+    exported = history_of(source, cluster, (epoch, first), (epoch, last))
     with reading():
         before, after, patch = difference(exported, first, last, who, epoch)
     if_json({"document": exported["document"], "from": place(before), "to": place(after), "as": viewer, "patch": patch})

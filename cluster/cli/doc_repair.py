@@ -13,7 +13,7 @@ from typing import Annotated, Any
 import typer
 
 from cluster.cli.doc import Address, place, position_of
-from cluster.cli.doc_history import Source, history_of, reading, warn
+from cluster.cli.doc_history import Source, reading, state_of, warn
 from cluster.cli.doc_past import show_patch
 from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, Who, document_of, run
@@ -25,7 +25,7 @@ from cluster.ids import DocumentId, Position, Principal
 from cluster.local.connections import principal_of
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
-from cluster.overview.history import current_record, exported_history, holder_of
+from cluster.overview.history import current_record, exported_state, holder_of
 from cluster.overview.words import counted
 from cluster.replay.timeline import at as position_at
 from cluster.replay.timeline import repaired
@@ -123,7 +123,7 @@ def _operations(given: str) -> Patch:
 
 
 def _tried(source: str, order: dict[str, Any], who: str, cluster: Cluster) -> None:
-    exported = history_of(source, cluster)
+    exported = state_of(source, cluster)
     with reading():
         position, changes = repaired(exported, json.dumps(order).encode(), Principal.parse(who))
     _say_tried(exported["document"], position, changes)
@@ -156,7 +156,7 @@ async def _state(places: Sequence[Place], document: DocumentId) -> tuple[Positio
 
 async def _earlier_state(places: Sequence[Place], document: DocumentId, position: Position) -> dict[str, Any]:
     """Return the declared fields of a document at an earlier position. Raises UnknownDocument."""
-    exported = await exported_history(places, document, (position.epoch, position.index), warn)
+    exported = await exported_state(places, document, (position.epoch, position.index), warn)
     with reading():
         _, instance = position_at(exported, position.index, position.epoch)
     return _declared(instance.state())

@@ -26,7 +26,7 @@ from cluster.documents.deploy.send_check import BrokenMessage, broken_messages, 
 from cluster.documents.deploy.viewer_check import ChosenViewer, chosen_viewers
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import Program
-from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, UnknownSpace
+from cluster.errors import ClusterError, HistoryGap, InvalidRequest, PermissionDenied, UnknownSpace
 from cluster.ids import DocumentId, Principal
 from cluster.overview.history import exported_history
 from cluster.overview.words import counted
@@ -48,6 +48,8 @@ def check_code(name: str, agreed: Agreed, sample: int, cluster: Cluster) -> Exit
     """Replay the histories and print the differences. The exit code indicates whether there are any."""
     bundle, judged = agreed.bundle, agreed.dry_run
 
+    gapped: dict[str, str] = {}
+
     async def ask() -> tuple[dict[str, Program] | None, list[dict[str, Any]]]:
         async with cluster.client() as client:
             programs = await _linked_code(client, name, bundle)
@@ -61,8 +63,13 @@ def check_code(name: str, agreed: Agreed, sample: int, cluster: Cluster) -> Exit
                 if len(keys) >= LISTED_MAX:
                     break
         chosen = sorted(sorted(keys, key=lambda key: blake2b(key.encode(), digest_size=8).digest())[:sample])
-        places = cluster.places
-        return programs, [await exported_history(places, DocumentId(name, key)) for key in chosen]
+        histories = []
+        for document in [DocumentId(name, key) for key in chosen]:
+            try:
+                histories.append(await exported_history(cluster.places, document))
+            except HistoryGap as gap:
+                gapped[str(document)] = gap.message
+        return programs, histories
 
     programs, histories = run(ask())
     program = BundleLoader().load(bundle)
@@ -70,6 +77,7 @@ def check_code(name: str, agreed: Agreed, sample: int, cluster: Cluster) -> Exit
     links = None if programs is None else broken_links(name, programs)
     messages = None if programs is None else broken_messages(name, programs)
     found, skipped = _shadowed(histories, bundle)
+    skipped |= gapped
     differs = bool(links or messages) or any(one.counts for one in found)
     dropped = list(judged.fields_dropped)
     if_json(

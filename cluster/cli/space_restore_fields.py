@@ -25,7 +25,7 @@ from cluster.errors import ClusterError, PositionMoved
 from cluster.ids import DocumentId
 from cluster.overview.calls import Place
 from cluster.overview.gateways import gateways
-from cluster.overview.history import exported_from, holder_among
+from cluster.overview.history import best_export
 from cluster.overview.words import counted
 from cluster.replay.regained import regained
 
@@ -106,7 +106,7 @@ async def _restored_one(
             return 0, "it has older code, because it is frozen or its upgrade failed"
         if record.epoch == 1 and not record.upgraded_index:
             return 0, ""  # the document was never upgraded
-        exported = await exported_from(await holder_among(places, document), document, BEGINNING)
+        exported = (await best_export(places, document, BEGINNING)).unwrap()
         found = regained(exported, programs[record.code_hash.hex()], record.state, programs)
         expected = {"epoch": record.epoch, "index": record.index}
         try:

@@ -94,6 +94,7 @@ CODES: Final[dict[type[ClusterError], StatusCode]] = {
     errors.KeyReused: StatusCode.FAILED_PRECONDITION,
     errors.PositionRewound: StatusCode.FAILED_PRECONDITION,
     errors.PositionMoved: StatusCode.ABORTED,
+    errors.HistoryGap: StatusCode.OUT_OF_RANGE,
     errors.HistoryTrimmed: StatusCode.OUT_OF_RANGE,
     errors.NoReplica: StatusCode.FAILED_PRECONDITION,
     errors.MemberRequired: StatusCode.FAILED_PRECONDITION,

@@ -1,6 +1,7 @@
 """Offline replay of a document's history. State is a function of the commands, so every earlier state can be reconstructed.
 
     file.py           the file format of an exported history
+    gaps.py           finds the commands that are missing from a history
     verify.py         replays a history and verifies every outcome, every response and the hash chain
     timeline.py       time travel: views at any position, diffs between positions, and the commands that changed a value
     cursor.py         seeks forward and backward in a history

@@ -246,7 +246,7 @@ async def test_of_a_long_history_the_commands_that_are_left_are_listed() -> None
         commands = [admin_pb2.HistoryCommand(position=each, kind=admin_pb2.COMMAND_KIND_MESSAGE) for each in places]
         return admin_pb2.ReadHistoryResponse(commands=commands, earliest_index=earliest, position=position, epochs=[1])
 
-    past = await _opened(DocumentId("chat", "lobby"), node, admin_pb2.InspectDocumentResponse(position=position))
+    past = await _opened(DocumentId("chat", "lobby"), {}, node, admin_pb2.InspectDocumentResponse(position=position))
     assert [row["position"]["index"] for row in past.commands] == [*range(earliest, last + 1)]
 
 

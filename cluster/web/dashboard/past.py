@@ -5,19 +5,22 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 
 from cluster.documents.state.differences import diff
-from cluster.errors import ClusterError, InvalidRequest, PermissionDenied
+from cluster.errors import ClusterError, HistoryGap, HistoryTrimmed, InvalidRequest, PermissionDenied
 from cluster.ids import DocumentId, Position, Principal
 from cluster.overview.calls import Place, ask_documents
-from cluster.overview.history import Ask, exported_from, holder_of, read_end, read_history, what_of
+from cluster.overview.gateways import gateways
+from cluster.overview.history import Ask, best_export, can_start, holder_among, read_end, read_history, what_of
 from cluster.overview.rows import Row
 from cluster.replay.cursor import Cursor
-from cluster.replay.file import CODE_BRINGING, command_row
+from cluster.replay.file import CODE_BRINGING, command_row, position_of
+from cluster.replay.gaps import gaps_in
 from cluster.replay.timeline import ABSENT, causes, shown
 
 COMMANDS_MAX: Final = 10_000
@@ -35,6 +38,7 @@ class Past:
 
     ask: calls a node that has a replica of the document.
     why_not: the reason why the history cannot be replayed, or empty if it can. If it cannot, only recent commands are cached.
+    has_gap: whether the reason is a gap. The history is then fetched again each time, because the commands may yet arrive.
     """
 
     def __init__(self, target: DocumentId, ask: Ask, exported: Row, why_not: str = "") -> None:
@@ -42,6 +46,7 @@ class Past:
         self.ask = ask
         self.exported = exported
         self.why_not = why_not
+        self.has_gap = False
         self._cursor = Cursor(exported)
 
     @property
@@ -163,39 +168,52 @@ class Pasts:
                     return past, inspected
             except ClusterError:
                 pass  # the document may have moved to another node
-        ask = await holder_of(self._places(), target)
+        places = await gateways(self._places())
+        ask = await holder_among(places, target)
         inspected = await ask("InspectDocument", document=_named(target))
-        past = await _opened(target, ask, inspected)
+        past = await _opened(target, places, ask, inspected)
         self._known[target] = past
         while len(self._known) > DOCUMENTS_KEPT_MAX:
             del self._known[next(iter(self._known))]
         return past, inspected
 
 
-async def _opened(target: DocumentId, ask: Ask, inspected: Any) -> Past:
-    index = inspected.position.index
-    if index > COMMANDS_MAX:
-        found, _ = await read_end(ask, target, 0, COMMANDS_SHOWN_WITHOUT_PAST)
+async def _opened(target: DocumentId, places: Mapping[str, Place], ask: Ask, inspected: Any) -> Past:
+    if inspected.position.index > COMMANDS_MAX:
         why_not = (
             f"its history has more than {COMMANDS_MAX:,} commands; for earlier states, use moot doc show {target} --at INDEX"
         )
-        return Past(target, ask, {"document": str(target), "commands": [command_row(each) for each in found]}, why_not)
-    exported = await exported_from(ask, target)
-    first = next(iter(exported["commands"]), None)
-    begins = "record" in exported or (
-        first is not None and (first["position"]["index"] == 1 or first["kind"] in ("fork", "import"))
-    )
-    return Past(target, ask, exported, "" if begins else "the beginning of its history is no longer retained")
+        return await _recent(target, ask, why_not)
+    found = await best_export(places, target)
+    if isinstance(found.content, HistoryGap):
+        past = await _recent(target, found.ask, found.content.message)
+        past.has_gap = True
+        return past
+    can_run = can_start(found.content) and (found.content["commands"] or "record" in found.content)
+    return Past(target, found.ask, found.content, "" if can_run else "the beginning of its history is no longer retained")
+
+
+async def _recent(target: DocumentId, ask: Ask, why_not: str) -> Past:
+    """Fetch the latest commands of a history that is not replayed, back to its last gap."""
+    rows: list[Row] = []
+    with suppress(HistoryTrimmed):  # the replica has none
+        found, answer = await read_end(ask, target, 0, COMMANDS_SHOWN_WITHOUT_PAST)
+        rows = [command_row(each) for each in found]
+        if gaps := gaps_in(rows, end=Position(answer.position.epoch, answer.position.index)):
+            rows = [row for row in rows if position_of(row) > gaps[-1].last]
+    return Past(target, ask, {"document": str(target), "commands": rows}, why_not)
 
 
 async def _extend(past: Past, inspected: Any) -> bool:
     """Append new commands to a cached history. Returns False if the history must be fetched from scratch."""
     last = past.commands[-1]["position"] if past.commands else {"epoch": 0, "index": 0}
     epoch, index = inspected.position.epoch, inspected.position.index
-    if epoch != last["epoch"] or index < last["index"] or (index > COMMANDS_MAX and not past.why_not):
+    if past.has_gap or epoch != last["epoch"] or index < last["index"] or (index > COMMANDS_MAX and not past.why_not):
         return False
     if index > last["index"]:
         found, _ = await read_history(past.ask, past.target, epoch, last["index"] + 1, index - last["index"])
+        if len(found) < index - last["index"]:
+            return False
         if not past.why_not:
             for name in {each.code_hash for each in found if each.kind in CODE_BRINGING}:
                 brought = await past.ask("GetBundle", code_hash=name)

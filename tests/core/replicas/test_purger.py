@@ -17,7 +17,7 @@ from cluster.gateway.admin import from_dict, to_dict
 from cluster.ids import DocumentId, LogIndex, ShardId
 from cluster.node.admin import documents
 from cluster.node.admin.context import EpochsRead
-from cluster.overview.history import exported_from
+from cluster.overview.history import export_from
 from cluster.replay.verify import replay
 from cluster.session.identity import new_identity
 from cluster.session.operations import Kind
@@ -328,5 +328,5 @@ async def test_a_document_that_starts_above_a_floor_is_verified_by_replay(kind: 
         request = to_dict(getattr(admin_pb2, f"{method}Request")(**fields))
         return from_dict(getattr(admin_pb2, f"{method}Response"), await serve(context, request))
 
-    verdict = replay(await exported_from(ask, DocumentId("note", KEY)))
+    verdict = replay((await export_from(ask, DocumentId("note", KEY))).unwrap())
     assert (verdict.differences, verdict.chain) == ([], "verified")
