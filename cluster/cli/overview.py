@@ -9,6 +9,7 @@ from rich.text import Text
 
 from cluster.cli.output import sign, state, styled, table
 from cluster.command_errors import START_NODES, CommandFailed, Exit, Unreachable
+from cluster.overview.findings import lacks_copies
 from cluster.overview.words import counted, duration, numbers, size
 
 STATE_STYLES: Final = {"healthy": "green", "unknown": "yellow", "degraded": "yellow"}
@@ -62,7 +63,10 @@ def _tolerance(data: dict[str, Any]) -> str:
     if data["shards_without_quorum"]:
         return f"{numbers(data['shards_without_quorum'])} without quorum"
     count = data["failures_tolerated"]
-    return f"survives {counted(count, 'more failure') if count else 'no more failures'}"
+    text = f"survives {counted(count, 'more failure') if count else 'no more failures'}"
+    if data.get("replicas_incomplete") and lacks_copies(data):
+        return f"{text}   {data['copies']} of {data['copies_wanted']} copies complete"
+    return text
 
 
 def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:

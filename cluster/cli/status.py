@@ -36,7 +36,7 @@ def status(
         int | None,
         typer.Option(
             "--copies",
-            help="Number of replicas per shard that --wait-healthy requires.",
+            help="Number of complete copies per shard that --wait-healthy requires.",
             min=1,
             metavar="N",
             show_default="replication_factor",
@@ -46,13 +46,15 @@ def status(
     """Show the health of a cluster, with a suggested action for each problem.
 
     The output includes each node's disk, memory and clock, any moving replicas, and the cluster's fault tolerance. "survives 1
-    more failure" means that every shard keeps its quorum whichever node fails next. If nodes have zone labels, the effect of
-    losing each zone is also shown. "?" marks an unknown value. After startup, the state is "unknown" until all shards have
-    reported. It is "degraded" if the loss of one host would stop a shard although the hosts allow a better placement.
+    more failure" means that every shard keeps its quorum and a complete copy whichever node fails next. If nodes have zone
+    labels, the effect of losing each zone is also shown. "?" marks an unknown value. After startup, the state is "unknown"
+    until all shards have reported. It is "degraded" if the loss of one host would stop a shard although the hosts allow a
+    better placement.
 
     With --wait-healthy, the command waits until the cluster is healthy, every shard is fully replicated, and no replica moves
-    are running or pending. `moot shards why` shows what pending moves are waiting for. With --copies 1, one replica per shard
-    is enough, which lets you wait for the first node of a new cluster.
+    are running or pending. A replica counts only once it has the shard's documents, large files and command history. `moot
+    shards why` shows what pending moves are waiting for. With --copies 1, one replica per shard is enough, which lets you wait
+    for the first node of a new cluster.
 
     Exit codes: 0 healthy (with --wait-healthy, also fully replicated and with no moves). 1 unhealthy or unknown. 3 no node is
     reachable. 4 authentication failed, or you have no role.

@@ -2,6 +2,7 @@
 
 status.py             queries every node and merges the responses: `moot status --json`
 findings.py           derives problems from that status, each with a next step
+copies.py             counts the complete copies of the shards
 halts.py              the remedy for each kind of halted replica
 blocked_shards.py     the remedy if no voter of a shard can rebuild the others
 isolation.py          isolates a command that has halted a shard: `moot shards isolate`

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from cluster.ids import SYSTEM_SHARD
-from cluster.overview import divergences, lost_code
+from cluster.overview import copies, divergences, lost_code
 from cluster.overview.blocked_shards import blocked_remedies
 from cluster.overview.bottlenecks import failing_code, hoarding_clients, lost_packets, slow_disks, slow_workers
 from cluster.overview.halts import frozen_warnings, remedy_of, text_of
@@ -75,7 +75,7 @@ def _finding(severity: str, about: str, text: str, next_step: str = "") -> Findi
 
 
 def lacks_copies(data: dict[str, Any]) -> bool:
-    """Return whether any shard is known to have fewer replicas than the replication factor."""
+    """Return whether any shard is known to have fewer complete copies than the replication factor."""
     return data["copies"] is not None and data["copies"] < data["copies_wanted"]
 
 
@@ -110,9 +110,9 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         yield _finding("error", "leader", f"{numbers(leaderless)}: no leader", restore or _without_leader(data, leaderless))
     if short:
         yield _finding("error", "replicas", f"{numbers(short)}: a replica is on a node that is not alive")
-    elif not stopped and lacks_copies(data):
-        copies, wanted = data["copies"], data["copies_wanted"]
-        text = f"there {'is' if copies == 1 else 'are'} only {counted(copies, 'copy', 'copies')} of some shards, not {wanted}"
+    elif not stopped and lacks_copies(data) and data["voters_alive"] < data["copies_wanted"]:
+        count, wanted = data["voters_alive"], data["copies_wanted"]
+        text = f"there {'is' if count == 1 else 'are'} only {counted(count, 'copy', 'copies')} of some shards, not {wanted}"
         yield _finding("warning", "copies", text, "add nodes, and Moot replicates to them automatically: moot node invite")
     for severity, text, remedy in retired_findings(data.get("retired_copies", ())):
         yield _finding(severity, "reserves", text, remedy)
@@ -120,6 +120,8 @@ def _shards(data: dict[str, Any]) -> Iterator[Finding]:
         text = f"safety copies from before a recovery remain on {counted(len(kept), 'node')}"
         remedy = "to free their disk space or remove erased data sooner, delete before-recovery/ in each data directory"
         yield _finding("note", "safety_copies", f"{text} until {moment(max(kept.values()))} UTC", remedy)
+    for warning in copies.warnings(data):
+        yield _finding("warning", *warning)
     for row in data.get("code_lost", ()):
         # Earlier code may be unused, and an error would block rolling restarts for as long as its source is not found.
         yield _finding("error" if row["current"] else "warning", "lost_code", lost_code.describe(row), lost_code.REMEDY)

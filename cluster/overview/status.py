@@ -9,6 +9,7 @@ from typing import Any, Final, Protocol
 from cluster.client import HandshakeFailed
 from cluster.errors import ClusterError, OutcomeUnknown
 from cluster.overview.calls import REFUSALS, Place, ask_one
+from cluster.overview.copies import copies_data
 from cluster.overview.divergences import STATUS_KEYS, merged_reports
 from cluster.overview.findings import SLEWED, SLOW, findings, is_archive_complete, lacks_copies
 from cluster.overview.lost_code import find_lost
@@ -109,7 +110,9 @@ async def overview_data(
     by_node = {answer[0].node_id: answer for answer in heard}
     rows = [_node_row(node, by_node.get(node.node_id), local) for node in listed]
     rows.sort(key=lambda row: natural_order(row["node_id"]))
-    believed = {row["gateway_address"] for row in rows if row["state"] == "alive"}
+    believed = {row["node_id"] for row in rows if row["state"] == "alive"}
+    # A killed node is considered alive by its peers for a while.
+    killed = believed & {row["node_id"] for row in rows if row["gateway_address"] in silent}
     data = {
         "reachable": True,
         "cluster_id": status.cluster_id,
@@ -118,10 +121,7 @@ async def overview_data(
         "nodes_alive": status.nodes_alive,
         "nodes_total": status.nodes_total,
         "unreachable": list(silent),
-        # A killed node is considered alive by its peers for a while.
-        "failures_tolerated": max(0, status.failures_tolerated - len(believed.intersection(silent))),
-        # Nodes of release 0.2 do not report the replica count.
-        "copies": status.copies if status.copies_wanted else None,
+        **copies_data(status, [answer for answer, _ in heard], believed - killed, len(killed)),
         "copies_wanted": copies_wanted or status.copies_wanted or None,
         "failure_domains": _domain_rows(status.failure_domains),
         "shards_total": status.shards_total,

@@ -124,6 +124,38 @@ REPLICA_ROLE_LEARNER: ReplicaRole.ValueType  # 3
 """A non-voting follower."""
 Global___ReplicaRole: _TypeAlias = ReplicaRole  # noqa: Y015
 
+class _MissingData:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _MissingDataEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_MissingData.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    MISSING_DATA_UNSPECIFIED: _MissingData.ValueType  # 0
+    """Not used."""
+    MISSING_DATA_STATE: _MissingData.ValueType  # 1
+    """The documents: the replica is absent, or needs a snapshot."""
+    MISSING_DATA_FILES: _MissingData.ValueType  # 2
+    """Large files that another node or the archive may have."""
+    MISSING_DATA_HISTORY: _MissingData.ValueType  # 3
+    """Command history that is likely to arrive."""
+    MISSING_DATA_UNAVAILABLE_HISTORY: _MissingData.ValueType  # 4
+    """Command history that the replica has repeatedly requested from its peers without success."""
+
+class MissingData(_MissingData, metaclass=_MissingDataEnumTypeWrapper):
+    """The data that a replica is missing. If several values apply, the first one is reported."""
+
+MISSING_DATA_UNSPECIFIED: MissingData.ValueType  # 0
+"""Not used."""
+MISSING_DATA_STATE: MissingData.ValueType  # 1
+"""The documents: the replica is absent, or needs a snapshot."""
+MISSING_DATA_FILES: MissingData.ValueType  # 2
+"""Large files that another node or the archive may have."""
+MISSING_DATA_HISTORY: MissingData.ValueType  # 3
+"""Command history that is likely to arrive."""
+MISSING_DATA_UNAVAILABLE_HISTORY: MissingData.ValueType  # 4
+"""Command history that the replica has repeatedly requested from its peers without success."""
+Global___MissingData: _TypeAlias = MissingData  # noqa: Y015
+
 class _ShardLack:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -459,6 +491,7 @@ class GetStatusResponse(_message.Message):
     SAFETY_COPIES_UNTIL_MS_FIELD_NUMBER: _builtins.int
     RETIRED_COPIES_FIELD_NUMBER: _builtins.int
     HAS_COPIES_FIELD_NUMBER: _builtins.int
+    REPLICAS_INCOMPLETE_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -498,7 +531,7 @@ class GetStatusResponse(_message.Message):
     """
     copies: _builtins.int
     """The lowest number of healthy replicas of any shard. A replica is healthy if it accepts entries from its leader and its node
-    is alive.
+    is alive. It may still be incomplete: see `replicas_incomplete` in the response of its node.
     """
     copies_wanted: _builtins.int
     """The replication factor of the cluster."""
@@ -589,6 +622,10 @@ class GetStatusResponse(_message.Message):
     def retired_copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___RetiredCopy]:
         """The serving node's retired copies. Empty before release 0.5."""
 
+    @_builtins.property
+    def replicas_incomplete(self) -> _containers.RepeatedCompositeFieldContainer[Global___IncompleteReplicas]:
+        """The shards of which the serving node is a voter but does not have a complete copy. Empty before release 0.5."""
+
     def __init__(
         self,
         *,
@@ -628,10 +665,11 @@ class GetStatusResponse(_message.Message):
         safety_copies_until_ms: _builtins.int = ...,
         retired_copies: _abc.Iterable[Global___RetiredCopy] | None = ...,
         has_copies: _builtins.bool = ...,
+        replicas_incomplete: _abc.Iterable[Global___IncompleteReplicas] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_lagging", b"replicas_lagging", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -812,6 +850,40 @@ class LostCode(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___LostCode: _TypeAlias = LostCode  # noqa: Y015
+
+@_typing.final
+class IncompleteReplicas(_message.Message):
+    """Replicas on one node that are missing the same kind of data, and whose shards have the same voters."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MISSING_FIELD_NUMBER: _builtins.int
+    VOTERS_FIELD_NUMBER: _builtins.int
+    SHARDS_FIELD_NUMBER: _builtins.int
+    missing: Global___MissingData.ValueType
+    """What the replicas are missing."""
+    @_builtins.property
+    def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes of the voters. During a move, a shard can be listed twice: with its old voters, and with its new ones."""
+
+    @_builtins.property
+    def shards(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The shards."""
+
+    def __init__(
+        self,
+        *,
+        missing: Global___MissingData.ValueType = ...,
+        voters: _abc.Iterable[_builtins.str] | None = ...,
+        shards: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["missing", b"missing", "shards", b"shards", "voters", b"voters"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___IncompleteReplicas: _TypeAlias = IncompleteReplicas  # noqa: Y015
 
 @_typing.final
 class Expiry(_message.Message):

@@ -117,6 +117,42 @@ async def test_wait_healthy_waits_for_all_copies(tmp_path: Path, there: int, wan
         assert (plain.code, plain.json["state"]) == (Exit.DONE, "healthy"), "programs of release 0.2.0 ask for that"
 
 
+@pytest.mark.parametrize(
+    ("missing", "copies", "tolerated", "about"),
+    [
+        ({}, 3, 1, []),
+        ({"n3": "HISTORY"}, 2, 1, ["incomplete"]),
+        ({"n2": "HISTORY", "n3": "HISTORY"}, 1, 0, ["incomplete"]),
+        ({"n2": "STATE", "n3": "FILES"}, 1, 0, ["incomplete", "incomplete"]),
+        (dict.fromkeys(("n1", "n2", "n3"), "UNAVAILABLE_HISTORY"), 3, 1, ["lost_history"]),
+        ({"n3": "UNAVAILABLE_HISTORY"}, 3, 1, ["lost_history"]),  # n1 and n2 run release 0.4
+        ({"n2": "HISTORY", "n3": "UNAVAILABLE_HISTORY"}, 2, 1, ["incomplete", "lost_history"]),
+    ],
+)
+async def test_only_complete_copies_count(
+    tmp_path: Path, missing: dict[str, str], copies: int, tolerated: int, about: list[str]
+) -> None:
+    async with scripted("n1", "n2", "n3") as nodes:
+        well(nodes, copies=3, copies_wanted=3)
+        for node in nodes:
+            if node.name in missing:
+                row = {"missing": f"MISSING_DATA_{missing[node.name]}", "voters": ["n1", "n2", "n3"], "shards": [2]}
+                said(node, "GetStatus")["replicas_incomplete"] = [row]
+        found = await typed(nodes[:1], tmp_path, "--json", "--wait-healthy", "--timeout", "0")
+        assert (found.json["copies"], found.json["failures_tolerated"]) == (copies, tolerated)
+        assert [each["about"] for each in found.json["findings"]] == about
+        assert found.code == (Exit.DONE if copies == 3 else Exit.NO)
+        assert (f"{copies} of 3 copies complete" in (await typed(nodes, tmp_path)).out) == (copies < 3)
+
+
+async def test_history_is_not_lost_while_a_voter_is_down(tmp_path: Path) -> None:
+    async with scripted("n1", "n2") as nodes:
+        row = {"missing": "MISSING_DATA_UNAVAILABLE_HISTORY", "voters": ["n1", "n2", "n3"], "shards": [2]}
+        well(nodes, copies=2, copies_wanted=3, replicas_incomplete=[row])
+        data = (await typed(nodes, tmp_path, "--json")).json
+    assert (data["copies"], data["shards_history_lost"]) == (0, [])
+
+
 async def test_slow_answers_are_an_error_that_holds_up_no_restart(tmp_path: Path) -> None:
     """Users cause them, perhaps for days. A node of release 0.2.0 tells nothing of it."""
     async with scripted("n1", "n2") as nodes:

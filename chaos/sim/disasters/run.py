@@ -17,6 +17,7 @@ from chaos.sim.disasters.stage import Stage
 from chaos.sim.disasters.strikes import LOOK_S, Strikes
 from chaos.sim.disasters.traffic import KEYS, Traffic
 from chaos.sim.disasters.world import DisasterWorld
+from cluster.core.snapshot.history import IN_VAIN_PATIENCES
 from cluster.errors import DocumentFrozen
 
 NOTICE_MS = 4_000.0
@@ -91,14 +92,16 @@ class _Phases:
     async def _repaired(self) -> None:
         """Wait until `moot status` reports a healthy cluster and every document accepts commands."""
         world, operator = self._world, self._operator
-        ends_ms, refused = world.now_ms + world.plan.repair_ms, ""
+        # A new replica is not a complete copy until it has found the history, or has searched for it in vain.
+        search_ms = IN_VAIN_PATIENCES * world.scenario.limits.election_timeout_ms
+        ends_ms, refused = world.now_ms + world.plan.repair_ms + search_ms, ""
         # Each manual move suspends the automatic repair of its shard, so a series of them could outlast any deadline.
         self._traffic.changes_until_ms = world.now_ms + world.plan.repair_ms / 2
         while True:
             since_ms = world.now_ms
             if not await self._within(ends_ms - since_ms, lambda since_ms=since_ms: operator.healthy_ms >= since_ms):  # type: ignore[misc]
                 trouble = refused or operator.trouble
-                what = f"the operator has followed `moot status` for {world.plan.repair_ms:.0f} ms: {trouble}"
+                what = f"the operator has followed `moot status` for {world.plan.repair_ms + search_ms:.0f} ms: {trouble}"
                 raise world.owners.overlap() or Violation("repairs", what)
             refused = "; ".join(filter(None, await asyncio.gather(*map(self._probe, KEYS))))
             if not refused:

@@ -6,6 +6,7 @@
 | `context.py` | the handlers' dependencies on the node, and shared lookups |
 | `node_loop.py` | the handlers' interface to the node's loop |
 | `status.py` | reports cluster health and lists nodes |
+| `incomplete.py` | reports the replicas of this node that are not complete copies |
 | `shards.py` | reports the hash ranges, leaders and configurations of shards |
 | `moves.py` | moves replicas and transfers leadership |
 | `splits.py` | splits a shard |

@@ -55,6 +55,7 @@ ADDED: Final = {
         "recovery_unfinished": 3,
         "shards_reserved": 3,
         "code_lost": 3,
+        "replicas_incomplete": 4,
         "safety_copies_until_ms": 3,
         "retired_copies": 4,
         "has_copies": 4,

@@ -24,6 +24,7 @@ from cluster.ids import NodeId, Principal, ShardId, name_of
 from cluster.node.admin import retired_copies
 from cluster.node.admin.context import AdminContext, Row, in_pieces, to_row
 from cluster.node.admin.document_time import documents_ahead
+from cluster.node.admin.incomplete import incomplete_replicas
 from cluster.node.admin.leader_messages import Maintenance
 from cluster.node.admin.recent_work import recent_work
 from cluster.node.admin.shards import shards_changing
@@ -88,6 +89,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "code_lost": _lost_code(core) if is_observer else [],
         "failures_tolerated": useful.failures,
         "copies": useful.copies,
+        "replicas_incomplete": await incomplete_replicas(core, voters),
         "copies_wanted": core.metadata.current.placement.replication_factor,
         "failure_domains": _failure_domains(nodes, tolerance, _misplaced(context, alive, tolerance)),
         "shard_map_version": core.router.map.version,

@@ -427,6 +427,8 @@ class StoredShard:
         assert self.lacking is not None, "history was requested"
         for name, _ in pieces:
             keys.check_history_name(name)
+        if pieces:
+            self.asked_in_vain = False
         last, erased, begun = None, LogIndex(0), True
         for name, body in pieces:
             document = keys.history_document_of(name)

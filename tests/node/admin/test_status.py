@@ -16,7 +16,7 @@ from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.replicas.lagging import LAGGING_AFTER_MS
 from cluster.errors import InvalidRequest
 from cluster.gossip.messages import MEBIBYTES_MAX, Address, Load, State, Tags
-from cluster.ids import NodeId
+from cluster.ids import DocumentId, NodeId
 from cluster.node import resource_usage
 from cluster.node.admin import context as admin_context
 from cluster.node.admin.context import PIECE, AdminContext, in_pieces
@@ -28,6 +28,8 @@ from cluster.node.membership.membership import NodeStatus
 from cluster.node.peer_packets import PeerPackets
 from cluster.node.resource_usage import MEBIBYTE, coarse, measure
 from cluster.session.operations import Kind
+from cluster.storage.engine import Batch
+from cluster.storage.records import NOT_WAITING, RecordStore, Waiting
 from tests.core.archiving.store import add, shard_of
 from tests.core.archiving.store import leader_of as leader_in
 from tests.core.archiving.store import started as archived
@@ -36,7 +38,7 @@ from tests.core.replicas.test_lagging import started as deaf_world
 from tests.core.replicas.test_lagging import write
 from tests.core.waiting import clocks, make, send, view
 from tests.core.waiting import leader_of as timed_leader
-from tests.core.world import SimulatedNode, World
+from tests.core.world import SHORT_LOGS, SimulatedNode, World
 
 
 def names(*nodes: str) -> frozenset[NodeId]:
@@ -151,6 +153,46 @@ async def test_a_cluster_with_a_follower_that_does_not_understand_its_leader_is_
     world.deaf = frozenset()
     world.run(UNREADABLE_SHOWN_MS + 1_000)
     assert [(await status(node))["healthy"] for node in world.nodes.values()] == [True] * 3
+
+
+async def test_a_voter_reports_what_its_copy_is_missing() -> None:
+    world = started(compaction=SHORT_LOGS)
+    leader, node = leader_of(world), world.nodes[NodeId(followers(world)[0])]
+
+    async def missing() -> list[str]:
+        rows = [row for row in (await status(node))["replicas_incomplete"] if SHARD in row["shards"]]
+        assert all(row["voters"] == ["n1", "n2", "n3"] for row in rows)
+        return [row["missing"].removeprefix("MISSING_DATA_") for row in rows]
+
+    assert await missing() == []
+    node.crash()
+    client = world.client(leader.name)
+    for amount in range(36):
+        client.result(Kind.SEND, "a", "add", {"amount": amount})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(type(leader.core._transfers._sending), "_send_history", lambda *arguments: None)
+        node.boot()
+        replica = node.core.replicas[SHARD]
+        world.run_until(lambda: replica.stored.partial is not None or replica.stored.lacking is not None)
+        assert await missing() == ["HISTORY" if replica.stored.partial is None else "STATE"]
+        world.run_until(lambda: replica.stored.lacking is not None)
+        assert await missing() == ["HISTORY"]
+        world.run_until(lambda: replica.stored.asked_in_vain, 120_000)
+        assert await missing() == ["UNAVAILABLE_HISTORY"]
+    world.run_until(lambda: replica.stored.lacking is None, 120_000)
+    assert await missing() == []
+    assert (await status(world.nodes[NodeId("n4")]))["replicas_incomplete"] == [], "it is not a voter"
+
+    file, batch = "ab" * 32, Batch()
+    waiting = Waiting(files=((file, 1 << 20),))
+    RecordStore(node.engine, SHARD).index(batch, replica.cache.generation, DocumentId("tally", "a"), NOT_WAITING, waiting)
+    node.engine.write(batch)
+    node.core.files.need(file, 1 << 20)
+    assert await missing() == ["FILES"]
+    node.core.files.found_nowhere(file, certain=True)
+    assert await missing() == [], "no node has the file"
+    del node.core.replicas[SHARD]
+    assert await missing() == ["STATE"]
 
 
 async def test_nodes_that_refuse_each_other_are_not_healthy() -> None:
