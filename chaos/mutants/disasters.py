@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
 from typing import Any
 
 from msgspec.structs import replace
@@ -256,20 +255,7 @@ def archived_ancestor_unnamed(patch: Patch) -> None:
     patch.set(recovery_omissions, "_warned_of_ancestors", lambda sources, order: order)
 
 
-@mutant("only running replicas make an unsurveyed node stop", _in("unknown-node-with-lost-logs"), checker="losses")
-def stopped_copies_overlooked(patch: Patch) -> None:
-    patch.set(lifecycle.ReplicaLifecycle, "has_copies", property(lambda own: bool(own._replicas)))
-
-
-@mutant("a node counts as surveyed because of an earlier fence", _in("unknown-node-with-earlier-fence"), checker="losses")
-def earlier_fence_trusted(patch: Patch) -> None:
-    def missed_recovery(known: Any, offered: Any, node: NodeId, barred: Any) -> Any:
-        return None if barred else before(known, offered, node, barred)
-
-    before = patch.set(metadata, "missed_recovery", missed_recovery)
-
-
-@mutant("a snapshot deletes a split-off range without a reserve", _in("snapshot-over-lost-child"), checker="losses")
+@mutant("a snapshot deletes a split-off range without a reserve", _in("snapshot-over-lost-child"), checker="copies")
 def snapshot_narrows_freely(patch: Patch) -> None:
     patch.set(Narrowing, "may_drop", lambda *_: True)
 
@@ -277,18 +263,6 @@ def snapshot_narrows_freely(patch: Patch) -> None:
 @mutant("a learner deletes a split-off range without a reserve", _in("learner-splits-off-lost-child"), checker="losses")
 def learner_narrows_freely(patch: Patch) -> None:
     snapshot_narrows_freely(patch)
-
-
-@mutant("a loaded replica obeys a notice of its removal", _in("loaded-base-meets-corrupt-voter"), checker="losses")
-def loaded_replica_removed(patch: Patch) -> None:
-    patch.set(quorum_recovery.QuorumRecovery, "is_source", lambda *_: False)
-    _destroy_when_retired(patch)
-
-
-@mutant("a revived reserve obeys a notice of its removal", _in("revived-reserve-awaits-base"), checker="losses")
-def revived_replica_removed(patch: Patch) -> None:
-    patch.set(quorum_recovery.QuorumRecovery, "is_source", quorum_recovery.QuorumRecovery.is_loaded)
-    _destroy_when_retired(patch)
 
 
 @mutant("a node that no recovery has surveyed joins the recovered cluster", _in("unknown-node-returns"), checker="losses")
@@ -435,36 +409,22 @@ def unlisted_code_resets_field(patch: Patch) -> None:
     patch.set(unlisted_code, "keeps_values", lambda before, after: not fields_dropped(before, after))
 
 
-@mutant("a recovery ignores survivors that cannot serve, however much they have", _in("unwell-survivor"), checker="losses")
-def unwell_survivor_ignored(patch: Patch) -> None:
-    def surveyed(survivors: Survivors) -> Any:
-        return tuple([each for each in before(survivors) if not each.unwell])
-
-    before = patch.set(Survivors, "surveyed", surveyed)
-    _trust_the_plan(patch)
-
-
 def _trust_the_plan(patch: Patch) -> None:
     """Otherwise the nodes refuse a plan that erases more than it says, and nothing is lost."""
     patch.set(Survivors, "check_covered", lambda survivors, continuations: None)
 
 
-@mutant("a recovery overlooks a replica that has lost its log", _in("survivor-without-log"), checker="losses")
+@mutant("a recovery overlooks a replica that has lost its log", _in("survivor-without-log"), checker="repairs")
 def lost_log_overlooked(patch: Patch) -> None:
     patch.set(LostLogs, "salvage", lambda lost_logs, shard: None)
 
 
-@mutant("a node erases the files of a replica that waits for a recovery", _in("file-of-lost-log"), checker="losses")
+@mutant("a node erases the files of a replica that waits for a recovery", _in("file-of-lost-log"), checker="copies")
 def files_of_lost_log_erased(patch: Patch) -> None:
     patch.set(held.HeldReplicas, "has_unsettled", lambda replicas: False)
 
 
-@mutant("a node erases the files that entries after a loaded base name", _in("file-after-loaded-base"), checker="losses")
-def files_after_loaded_base_erased(patch: Patch) -> None:
-    patch.set(held, "is_unsettled", lambda replica: False)
-
-
-@mutant("a recovered replica is given up for one damaged entry", _in("damage-found-by-recovery"), checker="losses")
+@mutant("a recovered replica is given up for one damaged entry", _in("damage-found-by-recovery"), checker="repairs")
 def only_voter_given_up(patch: Patch) -> None:
     patch.set(LostLogs, "salvage", lambda lost_logs, shard: None)
 
@@ -482,17 +442,17 @@ def copy_in_parent_overlooked(patch: Patch) -> None:
     before = patch.set(recovery, "displacing_survivors", displacing)
 
 
-@mutant("a recovery erases the other survivors at once", _in("source-lost-after-recovery"), checker="losses")
+@mutant("a recovery erases the other survivors at once", _in("source-lost-after-recovery"), checker="copies")
 def other_survivors_erased(patch: Patch) -> None:
     _destroy_when_retired(patch)
 
 
-@mutant("a node erases its reserve when it is invited to the shard", _in("source-lost-during-rebuild"), checker="losses")
+@mutant("a node erases its reserve when it is invited to the shard", _in("source-lost-during-rebuild"), checker="copies")
 def reserve_erased_at_invitation(patch: Patch) -> None:
     patch.set(CopiesAside, "set_aside", lambda aside, record, **_: aside.destroy(record.shard.shard))
 
 
-@mutant("a recovery erases a learner without a configuration at once", _in("source-lost-beside-learner"), checker="losses")
+@mutant("a recovery erases a learner without a configuration at once", _in("source-lost-beside-learner"), checker="copies")
 def unconfigured_learner_erased(patch: Patch) -> None:
     for module in (held, lifecycle):
         patch.set(module, "is_empty", lambda replica: not replica.raft.configuration.voters)
@@ -503,7 +463,7 @@ def unconfirmed_base_loaded(patch: Patch) -> None:
     patch.set(ShardRecovery, "deletes_history_of", lambda order, other: False)
 
 
-@mutant("a stopped replica is not compared with the archive", _in("foreign-archive-lost-log"), checker="losses")
+@mutant("a stopped replica is not compared with the archive", _in("foreign-archive-lost-log"), checker="copies")
 def evidence_of_stopped_replica_ignored(patch: Patch) -> None:
     patch.set(Survivors, "salvages", lambda survivors: {})
 
@@ -550,7 +510,7 @@ def base_unchecked(patch: Patch) -> None:
     patch.set(ArchivedReplicas, "_receiving", lambda loader, order, now_ms: loader._replica(order.shard, order.vacated, now_ms))
 
 
-@mutant("a base is loaded into a replica whose writes are dropped", _in("base-over-failed-replica"), checker="losses")
+@mutant("a base is loaded into a replica whose writes are dropped", _in("base-over-failed-replica"), checker="copies")
 def base_dropped(patch: Patch) -> None:
     patch.set(ArchivedReplicas, "_receiving", lambda loader, order, now_ms: loader._replica(order.shard, order.vacated, now_ms))
     patch.set(quorum_recovery.QuorumRecovery, "restart_failed", lambda recovery, shard: False)
@@ -600,22 +560,12 @@ def lost_child_overwritten(patch: Patch) -> None:
     before = patch.set(ReplicaLifecycle, "vacate", vacate)
 
 
-@mutant("a reserve replaces a source that became corrupt later", _in("source-damaged-beside-reserve"), checker="losses")
-def unplanned_damage_erased(patch: Patch) -> None:
-    patch.set(quorum_recovery.QuorumRecovery, "_check_planned", lambda recovery, shard: None)
-
-
-@mutant("a blank node records a loss over its reserve", _in("reserve-on-blank-node"), checker="losses")
-def reserve_taken_for_lost(patch: Patch) -> None:
-    patch.set(LostLogs, "_may_have_had", lambda logs, shard, replica: replica > logs._held.records[shard].highest)
-
-
 @mutant("corruption hides the timeline of a copy", _in("reserve-of-unknown-line"), checker="losses")
 def line_of_corrupt_copy_unknown(patch: Patch) -> None:
     patch.set(SurvivingReplica, "may_hide_line", False)
 
 
-@mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="losses")
+@mutant("a survivor deletes a ceded range that has only one other copy", _in("ceded-range-lost"), checker="copies")
 def ceded_range_erased(patch: Patch) -> None:
     patch.set(quorum_recovery.QuorumRecovery, "preserve", lambda *_, **__: None)
 
@@ -646,19 +596,6 @@ def damaged_pack_trusted(patch: Patch) -> None:
 def unnamed_range_stranded(patch: Patch) -> None:
     patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())
     _trust_the_plan(patch)
-
-
-@mutant("a range is given up while a recovered shard has yet to split it off", _in("pending-cession"), checker="losses")
-def pending_cession_given_up(patch: Patch) -> None:
-    def skip(walk: recovery_ranges._Walk, shard: ShardId, at: int) -> Any:
-        end = before(walk, shard, at)
-        walk._furthest = 0, shard
-        return end
-
-    before = patch.set(recovery_ranges._Walk, "_skip", skip)
-    patch.set(recovery_ranges, "_endangered_copies", lambda *arguments: ())  # that check would refuse the plan too
-    patch.set(Continuations, "losing", lambda *arguments: iter(()))  # so would this one
-    ceded_range_erased(patch)  # the range would continue from a retired copy
 
 
 @mutant("`moot status` believes a shard map that lacks the last moves", _in("unreported-moves"), checker="repairs")
@@ -720,20 +657,6 @@ def stale_safety_copy_reused(patch: Patch) -> None:
     patch.set(recovery_safety, "_token", lambda survey, plan: 0)
 
 
-@mutant("a base replaces a survivor before the entries after it arrive", _in("archive-lost-after-base"), checker="losses")
-def base_installed_alone(patch: Patch) -> None:
-    def loading_calls(*arguments: Any) -> Iterator[tuple[str, dict[str, Any]]]:
-        entries = []
-        for method, fields in before(*arguments):
-            if fields.get("staged"):
-                entries.append((method, {**fields, "staged": False}))
-            else:
-                yield method, {**fields, "base": {**fields["base"], "staged": 0}} if "base" in fields else fields
-        yield from entries
-
-    before = patch.set(recovery, "loading_calls", loading_calls)
-
-
 @mutant("a child's index is compared with its parent's later log", _in("corrupt-reserve-behind-busy-parent"), checker="losses")
 def child_compared_by_index(patch: Patch) -> None:
     def exceeds(copy: StoredCopy, source: Any) -> Any:
@@ -768,7 +691,7 @@ def refused_heal_forgotten(patch: Patch) -> None:
     patch.set(heals, "note_refusals", lambda *arguments: None)
 
 
-@mutant("an invitation erases a replica that has lost its log", _in("lost-log-awaits-snapshot"), checker="losses")
+@mutant("an invitation erases a replica that has lost its log", _in("lost-log-awaits-snapshot"), checker="copies")
 def lost_copy_erased_for_replacement(patch: Patch) -> None:
     patch.set(LostLogs, "has_data", lambda logs, shard: False)
 

@@ -73,6 +73,6 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "letting_in": ("access", "guests", "webhooks"),
     "tracing": ("traces",),
     "transfers": ("transfers",),
-    "disasters": ("owners", "states", "meanings", "losses", "repairs", "archives", "safety_copies"),
+    "disasters": ("owners", "states", "meanings", "losses", "repairs", "archives", "safety_copies", "copies"),
     "restores": ("states", "meanings", "losses", "archives"),
 }

@@ -559,13 +559,13 @@ def earlier_cluster_overlooked(patch: Patch) -> None:
     patch.set(Ownership, "_is_of_earlier_cluster", lambda *_: False)
 
 
-@mutant("a recovery uses any archive that has the cluster's id", _in("foreign-archive"), checker="losses")
+@mutant("a recovery uses any archive that has the cluster's id", _in("foreign-archive"), checker="copies")
 def foreign_archive_recovered(patch: Patch) -> None:
     patch.set(recovery, "check_objections", lambda objections: None)
     patch.set(Provenance, "check", lambda *_: None)
 
 
-@mutant("a recovery trusts an archive to which no node objects", _in("unread-foreign-archive"), checker="losses")
+@mutant("a recovery trusts an archive to which no node objects", _in("unread-foreign-archive"), checker="copies")
 def unread_archive_recovered(patch: Patch) -> None:
     patch.set(Provenance, "check", lambda *_: None)
 
