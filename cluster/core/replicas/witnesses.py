@@ -88,29 +88,29 @@ class Witnesses:
         queries = [CopyQuery(shard.shard, place.replica, shard.end) for place in shard.replicas]
         return {node: reply for query in queries for node, reply in self._unlabelled.get(query, {}).items()}
 
-    def on_query(self, node: NodeId, query: CopyQuery, now_ms: float) -> None:
+    def on_query(self, node: NodeId, item: CopyQuery, now_ms: float) -> None:
         """Respond if the local replica is healthy, stays in service, and has all the data that it can get."""
-        context, label = self._context, query.label
-        replica = context.replicas.get(query.shard)
+        context, label = self._context, item.label
+        replica = context.replicas.get(item.shard)
         if replica is None or not replica.raft.configuration.voters or is_unsettled(replica) or is_faulty(replica):
             return
-        end = self._held.narrowing.get(query.shard, replica.cache.interval[1])
-        is_asked = (replica.replica, end) == (query.replica, query.end) if label is None else label.end <= end
-        if not is_asked or self.is_ending(query.shard, replica.raft.configuration.lineage.line):
+        end = self._held.narrowing.get(item.shard, replica.cache.interval[1])
+        is_asked = (replica.replica, end) == (item.replica, item.end) if label is None else label.end <= end
+        if not is_asked or self.is_ending(item.shard, replica.raft.configuration.lineage.line):
             return
         has_copied = label is not None and has_entries(replica, label) and self._history.offer(replica, node, label)
         is_covered = label is not None and covers(replica, label, self._files, has_copied_history=has_copied)
         if replica.stored.expects_history and not is_covered:
             return
-        reply = CopyReply(query, replica.stored.lacking is None, is_covered)
+        reply = CopyReply(item, replica.stored.lacking is None, is_covered)
         if node == context.node:
             self.on_reply(node, reply, now_ms)
         else:
             context.turn.send_when_durable(node, reply)
 
-    def on_reply(self, node: NodeId, reply: CopyReply, now_ms: float) -> None:
+    def on_reply(self, node: NodeId, item: CopyReply, now_ms: float) -> None:
         """Record a response."""
-        if reply.query.label is None:
-            self._unlabelled.setdefault(reply.query, {})[node] = reply
-        elif reply.query.label in self._replies:
-            self._replies[reply.query.label][node] = reply
+        if item.query.label is None:
+            self._unlabelled.setdefault(item.query, {})[node] = item
+        elif item.query.label in self._replies:
+            self._replies[item.query.label][node] = item

@@ -91,23 +91,23 @@ class RetiredHistory:
         else:
             self._context.turn.send_after_sync(node, source.pull)
 
-    def on_chunk(self, node: NodeId, chunk: RetiredHistoryChunk, now_ms: float) -> None:
+    def on_chunk(self, node: NodeId, item: RetiredHistoryChunk, now_ms: float) -> None:
         """Store the rows that a replica has requested, and request the next ones."""
-        replica, sources = self._sources.get(chunk.shard, (None, {}))
-        pull = chunk.pull
+        replica, sources = self._sources.get(item.shard, (None, {}))
+        pull = item.pull
         source = sources.get((node, pull.label))
-        if replica is None or source is None or source.pull != pull or replica is not self._context.replicas.get(chunk.shard):
+        if replica is None or source is None or source.pull != pull or replica is not self._context.replicas.get(item.shard):
             return
         stored, turn = replica.stored, self._context.turn
         lacking = stored.lacking
         if lacking is None or (lacking.first, lacking.last) != (pull.first, pull.last) or not _may_write(replica):
             return
         try:
-            stored.write_history(chunk.rows, lacking.after, turn)
+            stored.write_history(item.rows, lacking.after, turn)
         except InvalidName:
             return
-        if chunk.through:
-            self._pull(replica, node, pull.label, source, chunk.through)
+        if item.through:
+            self._pull(replica, node, pull.label, source, item.through)
             return
         source.pull, source.is_drained = None, True
         if _has_all_hashes(replica, pull.label) and not stored.ahead_of_log:
@@ -119,9 +119,9 @@ class RetiredHistory:
 
     # -- sending -----------------------------------------------------------------------------------------------------
 
-    def on_pull(self, node: NodeId, pull: RetiredHistoryPull, now_ms: float) -> None:
+    def on_pull(self, node: NodeId, item: RetiredHistoryPull, now_ms: float) -> None:
         """Queue a request for rows. Only the latest one from each replica is kept."""
-        self._requests[node, pull.shard] = pull
+        self._requests[node, item.shard] = item
         self._context.schedule.parts_called = True
 
     def deadline_ms(self, now_ms: float) -> float:
