@@ -11,6 +11,8 @@ from functools import partial
 
 from chaos.checkers.disasters.restores import check_retention
 from chaos.checkers.violation import Violation
+from chaos.sim import uploading
+from chaos.sim.disasters.archive_episodes import hang_picture
 from chaos.sim.disasters.custody import RetiredCopies
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
 from chaos.sim.disasters.plan import Action, Step
@@ -18,6 +20,7 @@ from chaos.sim.disasters.stage import RETRY_S, Stage
 from chaos.sim.disasters.stops import Stops
 from chaos.sim.disasters.strikes import Strikes, until
 from chaos.sim.disasters.traffic import KEYS, SPACE
+from chaos.sim.world import SPACES
 from cluster.archive.names import BASES, LOGS
 from cluster.errors import ClusterError, NodeAlive
 from cluster.ids import SYSTEM_SHARD, NodeId
@@ -48,7 +51,7 @@ class Composer:
         self._lost: list[NodeId] = []
         """The destroyed nodes that no recovery has removed yet."""
         self._stalled: set[NodeId] = set()
-        """The nodes that drop command history."""
+        """The nodes that drop command history, log entries or files."""
         copies = RetiredCopies(stage.world)
         self._actions: dict[Action, Callable[[random.Random], Awaitable[object]]] = {
             Action.WRITE: self._write,
@@ -77,6 +80,8 @@ class Composer:
             Action.LOSE_SOURCE: self._lose_source,
             Action.RECONNECT: self._reconnect,
             Action.STALL_HISTORY: self._stall_history,
+            Action.STALL_LOG: self._stall_log,
+            Action.STALL_FILE: self._stall_file,
             Action.LOSE_NODE: self._lose_node,
             Action.GIVE_UP: copies.give_up,
             Action.KEEP: copies.keep,
@@ -183,6 +188,21 @@ class Composer:
         for name in self._reachable:
             self._stage.ignore_history(name)
             self._stalled.add(name)
+
+    async def _stall_log(self, source: random.Random) -> None:
+        leader = source.choice(await self._leaders())
+        name = source.choice([each for each in _holders(leader) if each != leader.node])
+        self._stage.ignore_entries(name, leader.id, after=leader.raft.last_index)
+        self._stage.ignore_snapshots(name)
+        self._stalled.add(name)
+
+    async def _stall_file(self, source: random.Random) -> None:
+        leader = source.choice(await self._leaders())
+        name = source.choice([each for each in _holders(leader) if each != leader.node])
+        self._stage.ignore_files(name)
+        self._stalled.add(name)
+        await self._stage.traffic.deploy_space(uploading.SPACE, SPACES[uploading.SPACE])
+        await hang_picture(self._stage)
 
     async def _lose_node(self, source: random.Random) -> None:
         holders = [name for name in _holders(source.choice(await self._leaders())) if name in self._reachable]

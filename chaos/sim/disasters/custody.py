@@ -55,6 +55,8 @@ class RetiredCopies:
     async def settle(self) -> None:
         """Wait until no copy remains in a repaired cluster. The operator gives up those that would expire too late."""
         world, expires = self._world, custody.KEPT_MS < SETTLE_MS
+        if expires:
+            await self.keep(world.streams.named("custody/keep"))
         ends_ms = world.now_ms + SETTLE_MS + (EXTENSION_MS if expires else 0)
         while world.now_ms < ends_ms and (self._untransferred() or (self._copies if expires else self._awaiting_witnesses)):  # noqa: ASYNC110
             await asyncio.sleep(LOOK_S)
@@ -107,4 +109,4 @@ def _fills_gap(label: Label, replica: ShardReplica) -> bool:
     gap, lineage = replica.stored.lacking, replica.raft.configuration.lineage
     if gap is None or not label.is_intact or label.history_gap != NO_GAP or not lineage.includes(label.line, label.index):
         return False
-    return (label.start, label.end) == replica.cache.interval and gap.last <= label.history_through
+    return (label.start, label.end) == replica.cache.interval and gap.first < label.history_through

@@ -89,6 +89,8 @@ LOSSES = (
     (Action.CUT_OFF, Action.WRITE, Action.CORRUPT_DOCUMENT, Action.DESTROY, Action.RECOVER),
     (Action.DESTROY, Action.RECOVER),
 )
+LAGGING = 0.3
+"""The fraction of custody seeds in which a healthy follower misses entries or a large file from the start."""
 BRIEF_CUSTODY = Bound("core.replicas.custody", "KEPT_MS", 3_000)
 PINNED_WITHOUT_STOPS = frozenset({7870066, 7870072, 7870148, 7871067, 7871109, 7871120, 7873059})
 """The regression seeds that reach their bugs only if no replica is stopped."""
@@ -238,6 +240,8 @@ def draw_custody(seed: int) -> Scenario:
     actions += source.choice(LOSSES)
     actions += source.choices((Action.WAIT, Action.WRITE, Action.KEEP, Action.GIVE_UP), (3, 2, 2, 1), k=source.randint(0, 5))
     steps = tuple([Step(action, source.getrandbits(32)) for action in actions])
+    if (chance := Streams(seed).named("custody/lagging")).random() < LAGGING:
+        steps = (Step(chance.choice((Action.STALL_LOG, Action.STALL_FILE)), chance.getrandbits(32)), *steps)
     rules = replace(RULES, dead_after_ms=COMPOSED_DEAD_AFTER_MS)
     plan = DisasterPlan((), rules, uses_archive=False, impatience=0.0, busy=False, steps=steps, checks_custody=True)
     limits = resized(_plain_limits(), source.choice((4, 4, 5)))

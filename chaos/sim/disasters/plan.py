@@ -174,6 +174,8 @@ class Action(Enum):
     LOSE_SOURCE = "a recovery's source is destroyed once another node has a reserve"
     RECONNECT = "all partitions end"
     STALL_HISTORY = "nodes drop the command history that members send them, until they restart"
+    STALL_LOG = "a follower drops its shard's entries and all snapshots, until its node restarts"
+    STALL_FILE = "a document gets a large file, which a follower cannot fetch until its node restarts"
     LOSE_NODE = "one of a shard's nodes is destroyed"
     GIVE_UP = "the operator gives up a retired copy"
     KEEP = "the operator postpones the expiry of a retired copy"
@@ -184,7 +186,15 @@ class Action(Enum):
         return f"steps_{self.name.lower()}"
 
 
-CUSTODY_ACTIONS = (Action.RECONNECT, Action.STALL_HISTORY, Action.LOSE_NODE, Action.GIVE_UP, Action.KEEP)
+CUSTODY_ACTIONS = (
+    Action.RECONNECT,
+    Action.STALL_HISTORY,
+    Action.STALL_LOG,
+    Action.STALL_FILE,
+    Action.LOSE_NODE,
+    Action.GIVE_UP,
+    Action.KEEP,
+)
 """The actions that only the custody suite draws."""
 
 

@@ -28,6 +28,7 @@ from cluster.raft.configuration import voters_of
 from cluster.raft.messages import AppendEntries, SnapshotOffer
 from cluster.shard.health import HealthEvent
 from cluster.shard.messages.divergence import VerdictItem
+from cluster.shard.messages.files import PartReply
 from cluster.shard.messages.halts import AbortQuery
 from cluster.shard.messages.ready import HistoryChunk, InviteItem, RaftItem, RemovedItem
 from cluster.shard.replica import ShardReplica
@@ -147,6 +148,10 @@ class Stage:
     def ignore_history(self, name: NodeId) -> None:
         """Make a node drop the command history that peers send to it until it restarts."""
         self._ignore(name, HistoryChunk)
+
+    def ignore_files(self, name: NodeId) -> None:
+        """Make a node drop the chunks of large files that peers send to it until it restarts."""
+        self._ignore(name, PartReply)
 
     def ignore_removals(self, name: NodeId) -> None:
         """Make a node drop the notices that its replicas were removed until it restarts."""
