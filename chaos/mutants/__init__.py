@@ -25,6 +25,7 @@ documents.py       apply, replay, checkpoints, sessions and visibility
 healing.py         detection and repair of diverged replicas
 snapshots.py       compaction, history truncation, snapshot transfer and installation
 keeping.py         transfer of history and code to new replicas and nodes
+custody.py         the rule for destroying replica data
 telling.py         reads, watches and routing
 privacy.py         information leaks that chaos/privacy/ detects without the simulator
 leaks.py           information leaks to viewers, detected in seeds with two worlds
@@ -67,6 +68,7 @@ from chaos.mutants import (
     clients,
     connections,
     consensus,
+    custody,
     disasters,
     documents,
     elections,
@@ -135,6 +137,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *healing.MUTANTS,
     *snapshots.MUTANTS,
     *keeping.MUTANTS,
+    *custody.MUTANTS,
     *telling.MUTANTS,
     *privacy.MUTANTS,
     *leaks.MUTANTS,

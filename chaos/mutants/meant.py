@@ -39,6 +39,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "healing": ("divergence", "positions", "equal replicas", "liveness"),
     "snapshots": (*_RAFT, *_STATE, "old history"),
     "keeping": ("kept",),
+    "custody": ("copies",),
     "telling": (
         *_READS,
         *_VIEWS,

@@ -14,9 +14,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from chaos.checkers import own_writes
-from chaos.sim import bounds, faults, remains
+from chaos.sim import batch, bounds, faults, remains
 from chaos.sim.batch import LARGE, ORDINARY, ROUTINES, SCRIPTED, Suite
 from chaos.sim.days import Story
+from chaos.sim.disasters.draw import BRIEF_CUSTODY
 from chaos.sim.endings import has_endings
 from chaos.sim.fault_plan import COSTLY
 from chaos.sim.faults import Fault
@@ -259,6 +260,8 @@ FAILED_READS = _faulty("failed reads", faults.ReadsFail)
 WIPES = _faulty("wiped nodes", faults.Wipe)
 POWER_CUTS = _faulty("power cuts", faults.PowerLoss)
 TORN_LOGS = _faulty("torn logs", faults.TornCrash)
+CUSTODY = Reach("retired copies", lambda scenario: True, batch.CUSTODY)
+CUSTODY_EXPIRING = Reach("retired copies that expire", lambda scenario: BRIEF_CUSTODY in scenario.bounds, batch.CUSTODY)
 
 
 def in_episode(episode: str) -> Reach:

@@ -80,6 +80,22 @@ SEEDS = {
     "ring_survives_the_upgrade": 116,
     "class_assumed_on_resume": 75,
     "kept_answer_cancelled": 768,
+    "destroyed_without_witnesses": 2,
+    "majority_of_witnesses_enough": 8,
+    "one_covered_range_enough": 405,
+    "own_replica_always_covers": 7,
+    "narrowed_without_a_copy": 413,
+    "covered_without_history": 8,
+    "covered_without_files": 15,
+    "covered_at_any_position": 429,
+    "covered_in_any_timeline": 7,
+    "retired_copy_serves_no_history": 417,
+    "expires_while_degraded": 98,
+    "expires_at_once": 7,
+    "never_expires": 5,
+    "kept_copy_expires": 21,
+    "given_up_copy_stays": 7,
+    "all_copies_given_up": 53,
 }
 
 

@@ -1,0 +1,146 @@
+"""Mutants of the rule for destroying replica data: one for each of its clauses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from msgspec.structs import replace
+
+from chaos.mutants.mutant import Patch, collector
+from chaos.mutants.reach import CUSTODY, CUSTODY_EXPIRING
+from cluster.core.node_metadata import Held
+from cluster.core.replicas import custody, labels, witnesses
+from cluster.core.replicas.custody import Custody
+from cluster.core.replicas.narrowing import Narrowing
+from cluster.core.replicas.witnesses import Witnesses
+from cluster.core.snapshot.retired_history import RetiredHistory
+from cluster.ids import LogIndex, NodeId, ShardId, Term
+from cluster.shard.messages.copies import Label
+from cluster.shard.model.files import Files
+from cluster.shard.replica import ShardReplica
+from cluster.shardmap.map import Shard
+
+MUTANTS, mutant = collector()
+
+
+def _covered_if(patch: Patch, is_enough: Callable[[Custody, list[set[NodeId]]], bool]) -> None:
+    """Destroy a copy also if `is_enough` accepts the nodes that cover each of its parts."""
+    real = Custody.is_covered
+
+    def is_covered(keeper: Custody, labels: Iterable[Label], *, is_blocking: bool) -> bool:
+        covering = [keeper._witnesses.covering(*part) for part in keeper._witnesses.parts(labels)]
+        return is_enough(keeper, covering) or real(keeper, labels, is_blocking=is_blocking)
+
+    patch.set(Custody, "is_covered", is_covered)
+
+
+def _compare(patch: Patch, changed: Callable[[ShardReplica, Label], Label]) -> None:
+    """Make witnesses look for the entries of a changed label."""
+    real = labels.has_entries
+    patch.set(labels, "has_entries", lambda replica, label: real(replica, changed(replica, label)))
+
+
+# -- who must confirm a deletion ---------------------------------------------------------------------------------------
+
+
+@mutant("a retired copy is destroyed without witnesses", CUSTODY)
+def destroyed_without_witnesses(patch: Patch) -> None:
+    _covered_if(patch, lambda keeper, covering: True)
+
+
+@mutant("a majority of the witnesses is enough, although the disk has room", CUSTODY)
+def majority_of_witnesses_enough(patch: Patch) -> None:
+    _covered_if(patch, lambda keeper, covering: all(2 * len(nodes) > keeper._replication_factor for nodes in covering))
+
+
+@mutant("a retired copy is destroyed once one of its hash ranges is covered", CUSTODY)
+def one_covered_range_enough(patch: Patch) -> None:
+    _covered_if(patch, lambda keeper, covering: any(len(nodes) >= keeper._replication_factor for nodes in covering))
+
+
+@mutant("any running replica on the same node replaces a retired copy, whatever it holds", CUSTODY)
+def own_replica_always_covers(patch: Patch) -> None:
+    def covering(asked: Witnesses, shard: Shard, label: Label) -> set[NodeId]:
+        return set(real(asked, shard, label)) | ({asked._context.node} if shard.shard in asked._context.replicas else set())
+
+    real = patch.set(Witnesses, "covering", covering)
+
+
+@mutant("a replica drops a hash range that has neither witnesses nor a retired copy", CUSTODY)
+def narrowed_without_a_copy(patch: Patch) -> None:
+    patch.set(Narrowing, "_is_safe", lambda narrowing, replica, waiting: True)
+
+
+# -- what a witness must have ------------------------------------------------------------------------------------------
+
+
+@mutant("a replica covers a copy although it is missing the copy's command history", CUSTODY)
+def covered_without_history(patch: Patch) -> None:
+    def covers(replica: ShardReplica, label: Label, files: Files, *, has_copied_history: bool) -> bool:
+        return labels.covers(replica, label, files, has_copied_history=True)
+
+    patch.set(witnesses, "covers", covers)
+
+
+@mutant("a replica covers a copy although it is missing large files", CUSTODY)
+def covered_without_files(patch: Patch) -> None:
+    def covers(replica: ShardReplica, label: Label, files: Files, *, has_copied_history: bool) -> bool:
+        lacking = replica.stored.lacking
+        return labels.has_entries(replica, label) and (lacking is None or lacking.first >= label.index or has_copied_history)
+
+    patch.set(witnesses, "covers", covers)
+
+
+@mutant("a replica covers a copy whose last entries it does not have", CUSTODY)
+def covered_at_any_position(patch: Patch) -> None:
+    def changed(replica: ShardReplica, label: Label) -> Label:
+        is_same_line = label.line == replica.raft.configuration.lineage.line
+        return replace(label, index=LogIndex(0), term=Term(0)) if is_same_line else label
+
+    _compare(patch, changed)
+
+
+@mutant("a replica covers a copy from an abandoned timeline once its own log is as long", CUSTODY)
+def covered_in_any_timeline(patch: Patch) -> None:
+    _compare(patch, lambda replica, label: replace(label, line=replica.raft.configuration.lineage.line))
+
+
+@mutant("a retired copy serves no command history", CUSTODY)
+def retired_copy_serves_no_history(patch: Patch) -> None:
+    patch.set(RetiredHistory, "on_pull", lambda history, node, pull, now_ms: None)
+
+
+# -- expiry and the operator -------------------------------------------------------------------------------------------
+
+
+@mutant("a copy expires although its range has too few healthy replicas", CUSTODY_EXPIRING)
+def expires_while_degraded(patch: Patch) -> None:
+    patch.set(Witnesses, "responding", lambda asked, shard, label: {NodeId(f"n{each}") for each in range(9)})
+
+
+@mutant("a copy expires as soon as its range is healthy", CUSTODY)
+def expires_at_once(patch: Patch) -> None:
+    patch.set(Custody, "_left_ms", lambda keeper, place, record: 0)
+
+
+@mutant("a copy never expires", CUSTODY_EXPIRING)
+def never_expires(patch: Patch) -> None:
+    patch.set(Custody, "_left_ms", lambda keeper, place, record: custody.KEPT_MS)
+
+
+@mutant("a copy expires although the operator has asked to keep it", CUSTODY_EXPIRING)
+def kept_copy_expires(patch: Patch) -> None:
+    patch.set(Custody, "keep", lambda keeper, shard, healthy_ms: None)
+
+
+@mutant("a copy stays although the operator has given it up", CUSTODY)
+def given_up_copy_stays(patch: Patch) -> None:
+    patch.set(Custody, "give_up", lambda keeper, shard: None)
+
+
+@mutant("giving up the copies of one shard destroys those of all shards", CUSTODY)
+def all_copies_given_up(patch: Patch) -> None:
+    def copies_of(keeper: Custody, shard: ShardId) -> list[tuple[ShardId, Held]]:
+        return keeper._aside.retired()
+
+    patch.set(Custody, "_copies_of", copies_of)
