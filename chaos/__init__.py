@@ -3,6 +3,7 @@
 sim/        the deterministic simulator: runs whole clusters with faults in one thread, from one seed
 checkers/   the invariants that every run must satisfy
 mutants/    deliberate bugs in the real code, which verify that the simulator detects them
+model/      a Spin model of the rule for destroying replica data
 detection/  measures how many former bugs the simulator and the generated tests detect
 gossip/     a simulator for gossip alone, with up to a thousand nodes
 privacy/    noninterference tests: generated documents run in two worlds that differ only in hidden values
