@@ -10,8 +10,7 @@ import pytest
 
 from chaos.checkers.kept import Kept
 from chaos.checkers.violation import Violation
-from cluster.core.replicas.splits import SplitExecutor
-from cluster.shard.persistence.split_data import NO_HEIR
+from cluster.core.replicas.narrowing import Narrowing
 from tests.core.replicas.test_splits import AT, CHILD, KEYS, PARENT
 from tests.core.replicas.test_splits_with_one_history import back_after_splits
 from tests.core.world import SimulatedNode
@@ -28,7 +27,7 @@ def disk_of(node: SimulatedNode) -> SimpleNamespace:
 @pytest.mark.parametrize("deletes", [False, True])
 def test_history_that_a_split_deletes_is_missed(deletes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if deletes:
-        monkeypatch.setattr(SplitExecutor, "_heir_of", lambda *_: NO_HEIR)
+        monkeypatch.setattr(Narrowing, "may_drop", lambda *_: True)
     world, only = back_after_splits(AT)
     nodes = {name: SimpleNamespace(name=name, core=node.core, disk=disk_of(node)) for name, node in world.nodes.items()}
     shard_map = world.others(only)[0].core.router.map

@@ -160,6 +160,7 @@ def test_history_that_arrives_behind_a_running_sweep_is_swept() -> None:
     sweep = purging.Sweeper(replica, turn, lambda: world.now_ms, lambda *_: None).sweep(lambda: None)
     assert [next(sweep), next(sweep)] == [0.0, 0.0]  # it has passed both remaining documents
     replica.stored.write_history(rows, b"", turn)
+    replica.stored.asked_in_vain = True  # no further rows arrive
     client.result(Kind.SEND, "other", "add", {"amount": 1})
     assert Family.HISTORY in traces(world)
     list(sweep)
