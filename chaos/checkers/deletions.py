@@ -85,7 +85,7 @@ class Deletions(Checker):
         had, has = deletion.before.of(document, applied), deletion.after.of(document, applied)
         states = ((had.state | had.log) & applied.runs.keys()) - has.state - has.log
         states = {each for each in states if not excuses.is_erased(document, each)}
-        rows = {each for each in had.history - has.history if not excuses.is_erased(document, each)}
+        rows = {each for each in had.history - has.history - has.log if not excuses.is_erased(document, each)}
         rows = {each for each in rows if not excuses.is_old(document, each)}
         # A node deletes a file in which it has found a corrupt chunk, and fetches it again.
         files = {each for each in had.files if deletion.before.has_file(each) and each not in deletion.node.core.files.lacking}
@@ -124,15 +124,16 @@ class _Deletion:
 
     def __init__(self, node: SimulatedNode, batch: Batch, stopped: dict[NodeId, Disk]) -> None:
         self.node = node
-        self.before = Holdings(node.disk, own=True)
-        self.after = Holdings(node.disk.after_writing(batch), own=True)
+        self.before = Holdings(node.disk)
+        self.after = Holdings(node.disk.after_writing(batch), counts_corrupt=True)
         self._stopped = stopped
 
     @cached_property
     def others(self) -> dict[NodeId, Holdings]:
         """The durable contents of the other disks."""
         disks = self._stopped | {name: node.disk for name, node in self.node.world.nodes.items() if not node.gone}
-        return {name: Holdings(disk.synced(), own=False) for name, disk in sorted(disks.items()) if name != self.node.name}
+        disks.pop(self.node.name, None)
+        return {name: Holdings(disks[name].synced(), counts_corrupt=True, counts_moved=True) for name in sorted(disks)}
 
     @property
     def responsive(self) -> list[SimulatedNode]:
@@ -143,7 +144,7 @@ class _Deletion:
 def _affected(disk: Disk, family: Family, start: bytes, end: bytes | None) -> Iterator[DocumentId]:
     """Yield the documents that may lose data through one deletion. Checkpoints replace the start of a log, so it is exempt."""
     if family is Family.BUNDLES and start.startswith(_FILE):
-        yield from Holdings(disk, own=True).documents
+        yield from Holdings(disk).documents
     elif family in (Family.RECORDS, Family.HISTORY) or (family is Family.LOG and (end or b"").endswith(_LOG_END)):
         stored = disk.keys(family)
         for key in stored[bisect_left(stored, start) : bisect_left(stored, end or start + b"\0")]:

@@ -84,13 +84,15 @@ class Holding:
 class Holdings:
     """The contents of a disk, by document. The disk must not change while this is in use.
 
-    own: whether to count only the data that the node could use. Otherwise a corrupt value counts as its original, because a
-    node cannot know of corruption before it reads the value, and every log entry counts.
+    counts_corrupt: whether a corrupt value counts as its original, because a node cannot know of it before it reads the value.
+    counts_moved: whether a log entry counts although nothing else of its document is stored under the same ID. The document
+    may then be new, or a split may have moved it away, in which case nothing replays the entry.
     """
 
-    def __init__(self, disk: Disk, *, own: bool) -> None:
+    def __init__(self, disk: Disk, *, counts_corrupt: bool = False, counts_moved: bool = False) -> None:
         self._disk = disk
-        self._own = own
+        self._counts_corrupt = counts_corrupt
+        self._counts_moved = counts_moved
 
     def of(self, document: DocumentId, applied: Applied) -> Holding:
         """Return the data of a document."""
@@ -105,9 +107,8 @@ class Holdings:
                 row = decode_row(body[keys.HISTORY_COUNT_BYTES :])
                 found.history.add(Command(row.log_index, row.now_ms, row.seed))
                 stored_under.add(key[:_STORAGE_BYTES])
-        # A log keeps the entries of documents that a split has moved away, but nothing replays them.
         entries = self._entries.get(document, ())
-        found.log = {command for storage, command in entries if storage in stored_under or not self._own}
+        found.log = {command for storage, command in entries if storage in stored_under or self._counts_moved}
         return found
 
     def has_file(self, hash: str) -> bool:
@@ -153,9 +154,8 @@ class Holdings:
         value = self._disk.peek(family, key)
         if value is None:
             return b""
-        return intact(family, key, value) or (
-            b"" if self._own else intact(family, key, self._disk.rotten.get((family, key), b""))
-        )
+        original = self._disk.rotten.get((family, key), b"") if self._counts_corrupt else b""
+        return intact(family, key, value) or intact(family, key, original)
 
 
 def intact(family: Family, key: bytes, value: bytes) -> bytes:
