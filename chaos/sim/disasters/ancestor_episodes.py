@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.custody import RetiredCopies
 from chaos.sim.disasters.operator import Interrupted
 from chaos.sim.disasters.overlap_episodes import LAST_KEY
 from chaos.sim.disasters.split_episodes import MIDDLE, PARENT, base_of, delete_bases, elect_and_archive
@@ -25,7 +26,8 @@ from cluster.shardmap.hashing import HASH_SPACE, key_hash
 
 if TYPE_CHECKING:
     from chaos.checkers.disasters.journals import LogPlace
-    from chaos.sim.disasters.stage import Stage
+    from chaos.sim.disasters.custody import RetiredCopies
+from chaos.sim.disasters.stage import Stage
 
 N1, N2, N3, N4, N5, N6 = (NodeId(f"n{number}") for number in range(1, 7))
 ALL = frozenset[ShardId]()
@@ -131,7 +133,7 @@ async def grandchild_behind_recovered_parent(stage: Stage) -> None:
     stage.partition(N4)
     grandchild = await stage.split(child, upper)  # learners get no replica of it
     await until(lambda: nodes[N5].core.replicas[child].cache.interval[1] == upper)
-    nodes[N5].ask(lambda core, _: core.custody.give_up(child))  # the copy from before it dropped the grandchild's range
+    RetiredCopies(stage.world).give_up_on(nodes[N5], child)  # the copy from before it dropped the grandchild's range
     stage.destroy(N6)
     try:
         plan = await stage.dry_run(N2, N3, N6, only=ALL)

@@ -36,7 +36,7 @@ class RetiredCopies:
     async def give_up(self, source: random.Random) -> None:
         """Give up the copies of one shard on one node."""
         if copies := self._copies:
-            self._give_up(*source.choice(copies))
+            self.give_up_on(*source.choice(copies))
 
     async def keep(self, source: random.Random) -> None:
         """Postpone the expiry of the copies of one shard on one node."""
@@ -63,12 +63,14 @@ class RetiredCopies:
         if gap := self._untransferred():
             raise Violation("copies", gap)
         for node, shard in () if expires else self._copies:
-            self._give_up(node, shard)
+            self.give_up_on(node, shard)
         await asyncio.sleep(LOOK_S)
         for node, shard in self._copies:
             raise Violation("copies", f"{node.name} still has a retired copy of shard {shard} in a healthy cluster")
 
-    def _give_up(self, node: SimulatedNode, shard: ShardId) -> None:
+    def give_up_on(self, node: SimulatedNode, shard: ShardId) -> None:
+        """Give up a node's copies of a shard, if it has any."""
+
         def give_up(core: NodeCore, now_ms: float) -> None:
             self._world.note("operator", "gives up", f"the retired copies of shard {shard} on {node.name}")
             self._world.deletions.excuses.given_up(node.name, _labels(core, shard))

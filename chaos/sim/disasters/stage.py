@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from chaos.checkers.violation import Violation
+from chaos.sim.disasters.custody import RetiredCopies
 from chaos.sim.disasters.operator import DisasterOperator, Interrupted
 from chaos.sim.disasters.plan import BACKLOG_COMMANDS
 from chaos.sim.disasters.strikes import LOOK_S, links_of, silence, until
@@ -19,7 +20,7 @@ from chaos.sim.disasters.world import Halt
 from chaos.sim.network import SILENCE_MS
 from cluster.archive.names import parse_log_name
 from cluster.core.node_core import NodeCore
-from cluster.errors import ApplyHalted, ClusterError, InvalidRequest, NodeAlive
+from cluster.errors import ApplyHalted, ClusterError, NodeAlive
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.overview.calls import Place
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
@@ -265,14 +266,9 @@ class Stage:
 
     async def give_up(self, shard: ShardId, *names: NodeId) -> None:
         """Wait until these nodes have retired their replicas of a shard, and destroy the copies as an operator would."""
-
-        def give_up(core: NodeCore, now_ms: float) -> None:
-            with suppress(InvalidRequest):  # the witnesses were faster
-                core.custody.give_up(shard)
-
         for node in [self.world.nodes[name] for name in names]:
             await until(lambda node=node: shard not in node.core.replicas)  # type: ignore[misc]
-            node.ask(give_up)
+            RetiredCopies(self.world).give_up_on(node, shard)
 
     async def add_voter(self, shard: ShardId, name: NodeId) -> None:
         """Give a shard a voter on this node, and return once the leader's shard map shows it."""
