@@ -56,6 +56,7 @@ class Held(Struct, frozen=True, array_like=True):
     halted_at: the index of the entry whose command halted this retired copy, or 0.
     labels: what this retired copy holds. None until they have been read from its data.
     healthy_ms: how much of the time until this retired copy expires has passed. An operator can make it negative.
+    reported: the ID of a lost replica that this store has never held, and that only a leader has reported. Otherwise 0.
     """
 
     shard: Shard
@@ -69,6 +70,7 @@ class Held(Struct, frozen=True, array_like=True):
     halted_at: LogIndex = LogIndex(0)
     labels: tuple[Label, ...] | None = None
     healthy_ms: int = 0
+    reported: ReplicaId = ReplicaId(0)
 
 
 class Phase(IntEnum):

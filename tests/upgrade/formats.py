@@ -124,6 +124,7 @@ _SINCE_4 = {
 _SINCE_5 = {
     "Held.labels": "0.5.0: older releases ignore it or drop it; it is then read from the copy's data again",
     "Held.healthy_ms": "0.5.0: older releases ignore it or drop it; the copy's time until expiry then starts again",
+    "Held.reported": "0.5.0: older releases ignore it or drop it; a repeated split then replaces the replica",
     "Aside.place": "0.5.0: 0.4.0 ignores it, and sees only the copies that are in the place that it knows",
     "CopyQuery.label": "0.5.0: 0.4.0 ignores it, and responds about its replica as a whole",
     "CopyReply.covers": "0.5.0: false from 0.4.0, which counts as a witness only if all voters respond",

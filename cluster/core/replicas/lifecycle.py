@@ -30,7 +30,7 @@ from cluster.core.outbox import Outbox
 from cluster.core.replicas.aside import CopiesAside
 from cluster.core.replicas.custody import RECOVERED, REMOVED, Custody
 from cluster.core.replicas.held import HeldReplicas, is_empty, retired_record
-from cluster.core.replicas.lost_logs import WHOLE_STORE, LostLogs
+from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.quorum_recovery import QuorumRecovery
 from cluster.core.replicas.unsurveyed import follows_unknown_recovery
 from cluster.errors import InvalidRequest
@@ -226,7 +226,7 @@ class ReplicaLifecycle:
             record = Held(owned, item.replica, item.replica, NO_MEMBERS, item.term)
         else:
             term = max(item.term, record.term)
-            record = Held(owned, item.replica, item.replica, NO_MEMBERS, term, record.lost, record.why)
+            record = Held(owned, item.replica, item.replica, NO_MEMBERS, term, record.lost, record.why, reported=record.reported)
         replica = self._held.open(record, now_ms)
         self._held.save(record)
         self._liveness.floor_term(shard, record.term)
@@ -277,7 +277,7 @@ class ReplicaLifecycle:
         if known is None:
             return record
         assert not known.replica, "a shard begins once"
-        never_ran = known.lost == child.replica and known.why == WHOLE_STORE  # a blank node has only heard of it
+        never_ran = child.replica == known.lost == known.reported  # a blank node has only heard of it
         if is_recovered and child.replica <= known.highest and not never_ran:
             record = _as_lost(child, known, "a split has created it again")
         return msgspec.structs.replace(record, highest=max(record.replica, known.highest), term=max(child.term, known.term))

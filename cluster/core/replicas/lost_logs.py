@@ -233,9 +233,8 @@ class LostLogs:
         elif self._may_have_had(shard, item.replica):
             term = record.term if record is not None else item.term
             self._salvages.pop(shard, None)
-            self._held.save(
-                Held(item.shard, NO_REPLICA, item.replica, Configuration(()), term, lost=item.replica, why=WHOLE_STORE)
-            )
+            lost = item.replica
+            self._held.save(Held(item.shard, NO_REPLICA, lost, Configuration(()), term, lost, WHOLE_STORE, reported=lost))
             self._liveness.refuse(shard)
 
     def _may_have_had(self, shard: ShardId, replica: ReplicaId) -> bool:
