@@ -225,6 +225,7 @@ async def test_a_next_step_names_the_document_of_the_command(node: ScriptedNode,
 
 async def test_a_change_without_an_answer_says_how_to_see_whether_it_happened(node: ScriptedNode, tmp_path: Path) -> None:
     (tmp_path / "orders.py").write_text("from cluster import Document, anyone\nclass Orders(Document):\n    gate = anyone\n")
+    node.answers["GetSpace"] = [errors.UnknownSpace("no such space")]
     node.answers["DeploySpace"] = [{"space": {"name": "orders"}}, errors.OutcomeUnknown()]
     node.answers["GrantRole"] = [errors.Unavailable(applied=Applied.UNKNOWN)]
     deployed = await typed(node, tmp_path, "space", "deploy", "orders", "orders.py", "--json")

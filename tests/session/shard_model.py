@@ -6,6 +6,7 @@ executed write is permanently rejected.
 
 from __future__ import annotations
 
+import itertools
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -17,7 +18,7 @@ from cluster.errors import InvalidPayload, TooLarge
 from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Failure, Operation, Reply
 from cluster.shard.apply.answers import Origin
-from cluster.shard.apply.upgrades import Upgrades
+from cluster.shard.apply.upgrades import QUORUM_WAIT_MS, Upgrades
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.deployments import Deployment, Space
@@ -184,8 +185,9 @@ class Shard(TallyLoader):
         before = self.parts
         before.save_all()
         self.parts = Parts(before.engine, loader=self)
+        clock = itertools.count(0.0, QUORUM_WAIT_MS).__next__  # the leader waits for reports once
         self.parts.batcher.upgrades = Upgrades(
-            self.parts.metadata, self.parts.programs, lambda code: self.compiled or code != _NATIVE
+            self.parts.metadata, self.parts.programs, lambda code: self.compiled or code != _NATIVE, clock
         )
         self.compiled = False
         self.parts.index, self.parts.now_ms = before.index, before.now_ms

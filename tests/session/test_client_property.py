@@ -467,6 +467,7 @@ def test_so_is_a_creation_at_a_leader_that_does_not_know_yet_who_has_compiled_it
     call = run.other("c", "create", 0)
     first = answered(run, call)
     run.shard.elect(kept=0, behind=0)
+    assert answered(run, call)[2].reason == "CODE_MISSING"  # which the client retries
     assert answered(run, call) == first == (1, 1, None)
 
 

@@ -226,7 +226,9 @@ class ReplicaLifecycle:
             record = Held(owned, item.replica, item.replica, NO_MEMBERS, item.term)
         else:
             term = max(item.term, record.term)
-            record = Held(owned, item.replica, item.replica, NO_MEMBERS, term, record.lost, record.why, reported=record.reported)
+            record = Held(
+                owned, item.replica, item.replica, NO_MEMBERS, term, record.lost, record.why, reported=record.reported
+            )
         replica = self._held.open(record, now_ms)
         self._held.save(record)
         self._liveness.floor_term(shard, record.term)

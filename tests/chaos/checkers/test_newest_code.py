@@ -34,15 +34,19 @@ def read_old_view(running: str, compiled: str) -> None:
         cache=SimpleNamespace(owns=lambda *name: True, get=lambda *name: unborn),
         raft=SimpleNamespace(configuration=Configuration(tuple(dict(PLACES)), places=PLACES)),
     )
-    cores = {name: SimpleNamespace(programs=programs, replicas={1: replica} if name in "abc" else {}) for name in "abcde"}
+    shared = {"programs": programs, "metadata": SimpleNamespace(find_space=lambda name: None)}
+    cores = {name: SimpleNamespace(**shared, replicas={1: replica} if name in "abc" else {}) for name in "abcde"}
     nodes: Any = {name: SimpleNamespace(name=name, up=name in running, lives=1, core=core) for name, core in cores.items()}
     world: Any = SimpleNamespace(
         scenario=SimpleNamespace(authored=None),
         nodes=nodes,
+        now_ms=0.0,
         marks=Counter(),
         divergences=SimpleNamespace(differs=lambda name, epoch: False),
     )
     checker = NewestCode(world, [OLD, NEW])
+    for node in nodes.values():
+        checker.booted(node)
     checker.ran(nodes["a"], 1, 1, 0, LogCommand(CommandKind.CREATE, SPACE, "k", "", b"{}", "c0@sim", b"", 0, 0, code_hash(OLD)))
     call = Call(1, "c0", Kind.READ, (SPACE, "k"), "", b"", Consistency.LINEARIZABLE, False, 0.0, NOWHERE, NOWHERE)
     checker.asked(call)
