@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 Kind = Literal["state", "history", "a large file"]
 
 _FILE = keys.file_whole("")
+_GENERATION = keys.shard_meta(ShardId(0), keys.SHARD_GENERATION)[-1:]
 _LOG_END = keys.log_entry(ShardId(0), keys.INDEX_MAX).removeprefix(keys.history_shard(ShardId(0)))
 
 
@@ -43,6 +44,8 @@ class Deletions(Checker):
         self._seen: set[bytes] = set()
         """The values that have been decoded. Replicas write equal values."""
         self._stopped: dict[NodeId, tuple[float, Disk]] = {}
+        self._strays: set[tuple[NodeId, bytes]] = set()
+        """The checkpoints that came with a snapshot although a split had moved them. The receiver could never use them."""
 
     def stopped(self, node: SimulatedNode) -> None:
         if not node.wiped:
@@ -52,16 +55,28 @@ class Deletions(Checker):
         writer = self.world.nodes[node]
         documents: dict[DocumentId, None] = {}
         for family, key, value, end in batch.operations:
-            if value is None:
+            if value is None and family is Family.RECORDS and end is None and (node, key) in self._strays:
+                self._strays.remove((node, key))
+            elif value is None:
                 documents |= dict.fromkeys(_affected(writer.disk, family, key, end))
             elif (family is Family.HISTORY or family is Family.LOG) and value not in self._seen:
                 self._seen.add(value)
                 self._learn(family, key, intact(family, key, value))
+            elif family is Family.META and writer.up and key[-1:] == _GENERATION:
+                self._note_strays(writer, key, batch)
         if documents and not writer.gone:
             recent = {name: disk for name, (at_ms, disk) in self._stopped.items() if self.world.now_ms - at_ms <= ANSWER_MS}
             deletion = _Deletion(writer, batch, recent)
             for document in documents:
                 self._judge(deletion, document)
+
+    def _note_strays(self, node: SimulatedNode, key: bytes, batch: Batch) -> None:
+        """If this key installs a snapshot, record the checkpoints that are outside the snapshot's range."""
+        for shard, replica in node.core.replicas.items():
+            if key == keys.shard_meta(shard, keys.SHARD_GENERATION):
+                for document, stored in Holdings(node.disk.after_writing(batch)).checkpoints_of(shard):
+                    if not replica.cache.owns(*document):
+                        self._strays.add((node.name, stored))
 
     def _learn(self, family: Family, key: bytes, body: bytes) -> None:
         if family is Family.HISTORY and body:
@@ -83,7 +98,7 @@ class Deletions(Checker):
         """Yield what the disk loses of a document, each time with the other nodes that have it."""
         applied, excuses = self._applied[document], self.excuses
         had, has = deletion.before.of(document, applied), deletion.after.of(document, applied)
-        states = ((had.state | had.log) & applied.runs.keys()) - has.state - has.log
+        states = ((had.state | had.replayable) & applied.runs.keys()) - has.state - has.log
         states = {each for each in states if not excuses.is_erased(document, each)}
         rows = {each for each in had.history - has.history - has.log if not excuses.is_erased(document, each)}
         rows = {each for each in rows if not excuses.is_old(document, each)}

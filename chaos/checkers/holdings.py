@@ -66,12 +66,14 @@ class Holding:
     state: the commands that its checkpoints contain.
     history: the commands that have a history row.
     log: the commands in log entries.
+    replayable: those of them that are stored with a checkpoint. A snapshot can be ahead of a split in the log that follows it.
     checkpoints: its checkpoints, except those of unfinished snapshots and splits.
     """
 
     state: set[Command] = field(default_factory=set)
     history: set[Command] = field(default_factory=set)
     log: set[Command] = field(default_factory=set)
+    replayable: set[Command] = field(default_factory=set)
     checkpoints: list[DocumentCheckpoint] = field(default_factory=list)
 
     @property
@@ -102,14 +104,20 @@ class Holdings:
                 found.checkpoints.append(decode_record(body))
                 found.state.update(applied.leading_to(found.checkpoints[-1]))
                 stored_under.add(key[:_STORAGE_BYTES])
+        entries = self._entries.get(document, ())
+        found.replayable = {command for storage, command in entries if storage in stored_under}
         for key in self._rows.get(document, ()):
             if body := self._body(Family.HISTORY, key):
                 row = decode_row(body[keys.HISTORY_COUNT_BYTES :])
                 found.history.add(Command(row.log_index, row.now_ms, row.seed))
                 stored_under.add(key[:_STORAGE_BYTES])
-        entries = self._entries.get(document, ())
         found.log = {command for storage, command in entries if storage in stored_under or self._counts_moved}
         return found
+
+    def checkpoints_of(self, shard: ShardId) -> list[tuple[DocumentId, bytes]]:
+        """Return the document and the key of each checkpoint that is stored under a shard's ID."""
+        storage = shard.to_bytes(_STORAGE_BYTES)
+        return [(document, key) for document, found in self._checkpoints.items() for key in found if key.startswith(storage)]
 
     def has_file(self, hash: str) -> bool:
         """Whether the disk has a complete large file."""

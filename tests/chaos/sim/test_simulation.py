@@ -194,6 +194,7 @@ FOUND_BUGS = {
     649: "a watch without credit did not fail over, so its document expired",
     1815: "the simulator muted one of a shard's two voters, and still expected progress",
     9400265: "the last purges of a deleted space arrived during a sweep, so an idle replica kept their history",
+    7700599: "the copies checker counted log entries and checkpoints that a replica had received for a range that had moved",
 }
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
