@@ -136,7 +136,7 @@ async def holds_nothing(live: LiveCluster, node: LocalNode, key: str) -> bool:
         except NoReplica:
             continue
         return False
-    return True
+    return not (await live.ask(node, "GetStatus")).retired_copies
 
 
 def stored_of_shard(live: LiveCluster, node: LocalNode) -> list[tuple[Family, bytes]]:

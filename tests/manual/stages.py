@@ -32,6 +32,10 @@ CANNOT_RUN: Final = {
     "make ": "makes a virtual environment, with packages; tests/end_to_end/test_demo.py runs the demo",
     ". .venv/bin/activate": "is for what `make setup` has made",
     "moot play": "starts a cluster of its own; tests/chaos/play does so",
+    **dict.fromkeys(
+        ("moot shards retired keep", "moot shards retired give-up"),
+        "needs a retired copy; tests/node/admin keeps and gives up one",
+    ),
     "pip install": "installs packages",
     "/opt/moot/bin/pip install": "installs packages",
     "npm install": "installs packages; tests/foreign does so",
