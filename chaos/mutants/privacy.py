@@ -134,7 +134,7 @@ def private_keys_name_rows(patch: Patch) -> None:
 
 @mutant("a marker inside Annotated is ignored", case="list/private in record/annotated/read/hidden write/live")
 def annotated_marker_ignored(patch: Patch) -> None:
-    patch.set(privacy_check.PrivacyCheck, "findings", lambda check: [])
+    patch.set(privacy_check.PrivacyCheck, "ignored_markers", lambda check: [])
 
 
 @mutant("the caller of a view chooses `who`", case="field/field policy/plain/view by NewType/hidden write/live")

@@ -18,6 +18,7 @@ from chaos.checkers.violation import Violation
 from chaos.programs.schema import SECRET
 from cluster.documents.execution.instance import DocumentInstance
 from cluster.documents.execution.program import DocumentProgram
+from cluster.documents.meter import ALLOWANCE_PER_STEP
 from cluster.documents.runtime import UPGRADE_CHANNEL, Code, Invocation, Limits, Projection
 from cluster.documents.state import apply_patch
 from cluster.ids import DocumentId, Principal
@@ -148,9 +149,10 @@ class Replicas:
     def _interrupt(self, invocation: Invocation, steps: int, before: bytes) -> None:
         result, _ = execute(self.leader, msgspec.structs.replace(invocation, limits=Limits(steps_max=steps)))
         what = f"{invocation.channel} with only {steps} steps"
-        if result.code is Code.OK:
+        if result.code is not Code.OK:
+            require_equal("rollback", f"{what} changed the state", result.state, before)
+        elif not steps < result.steps <= (1 + ALLOWANCE_PER_STEP) * steps:  # only the allowance can make up the difference
             raise Violation("budget", f"{what} succeeded in {result.steps}")
-        require_equal("rollback", f"{what} changed the state", result.state, before)
 
     def _check_upgrade(self, successor: DocumentProgram, state: bytes, invocation: Invocation, expected: Result) -> None:
         upgrade = msgspec.structs.replace(invocation, channel=UPGRADE_CHANNEL, payload=b"{}")

@@ -47,7 +47,7 @@ class Paths:
         send, leave_crowd = Fanout._send, WatchedDocument.leave_crowd
 
         def observed_send(fanout: Fanout, watched: WatchedDocument, viewer: Viewer, shared: Any, turn: Any, **how: Any) -> None:
-            index, version = viewer.index, viewer.held_version
+            index, version, is_late = viewer.index, viewer.held_version, viewer.late
             send(fanout, watched, viewer, shared, turn, **how)
             name = watched.live.id
             if viewer.who == VIEWER and not isinstance(viewer, WatchGroup):
@@ -56,7 +56,7 @@ class Paths:
                 if viewer.index != index or (viewer.stream, viewer.watch) not in watched.viewers | watched.members:
                     self._mark_interruptions(fanout, watched)
                     if index >= 0:
-                        self._mark(name, self._circumstance(watched, index, shared, how))
+                        self._mark(name, self._circumstance(watched, index, shared, how | {"late": is_late}))
             elif viewer.index != index and any(
                 each.who == VIEWER and each.crowd is viewer for each in watched.members.values()
             ):
@@ -79,7 +79,7 @@ class Paths:
     def _circumstance(self, watched: WatchedDocument, index: int, shared: object, how: dict[str, Any]) -> Circumstance:
         """The circumstance in which the viewer at `index` was sent a delta or the end of its watch."""
         if not how["opening"]:
-            return Circumstance.OUT_OF_CREDIT if how.get("late") else Circumstance.LIVE
+            return Circumstance.OUT_OF_CREDIT if how["late"] else Circumstance.LIVE
         batch, other_index = self._opened.get(watched.live.id, (None, -1))
         if batch is shared and other_index == index:
             return Circumstance.RESUMES_IN_A_BATCH

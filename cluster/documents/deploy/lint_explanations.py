@@ -413,6 +413,12 @@ _MODULES: Final = (
         _class("gate = anyone"),
     ),
     Explanation(
+        "edition",
+        "A feature that the pinned edition does not have, or an unknown edition",
+        "a pin of a later edition",
+        "Nodes of the pinned edition's release must be able to run the code.",
+    ),
+    Explanation(
         "manifest",
         "An invalid `document.json`",
         "only the members that the manifest format defines",

@@ -21,8 +21,8 @@ SOURCES = Path(cluster.documents.__file__).parent
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "refusals.md"
 BEFORE_ONLY = {"starred-target", "with", "nonlocal"}
 """Codes of what is refused in code of format 1 alone."""
-WITHOUT_EXAMPLE = {"manifest", "module"}
-"""Codes about documents in WebAssembly: tests/documents/wasm breaks these rules."""
+WITHOUT_EXAMPLE = {"edition", "manifest", "module"}
+"""Codes about pins and about documents in WebAssembly. The tests of editions and tests/documents/wasm break these rules."""
 FIRST = [each for each in EXPLANATIONS.values() if each.broken and not each.deployed]
 LATER = [each for each in EXPLANATIONS.values() if each.deployed]
 
