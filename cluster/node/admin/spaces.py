@@ -115,8 +115,18 @@ async def _in_edition(context: AdminContext, files: Bundle, deployed: bytes | No
     oldest_peer = min(context.versions().values(), default=PROTOCOL_VERSION_MAX)
     newest = max(format for format, needed in BUNDLE_PROTOCOL_VERSIONS.items() if needed <= oldest_peer)
     current = None if deployed is None else format_of(deployed)
-    load = context.code.loader.load
-    choice = await context.code.run_long(lambda: choose(files, lambda each: load(each.encode()), current, newest))
+    rejections: dict[int, InvalidBundle] = {}
+
+    def load(bundle: Bundle) -> DocumentProgram:
+        # The choice starts again after each analysis, and the loader caches fewer analyses than there are editions.
+        if bundle.format not in rejections:
+            try:
+                return context.code.loader.load(bundle.encode())
+            except InvalidBundle as error:
+                rejections[bundle.format] = error
+        raise rejections[bundle.format]
+
+    choice = await context.code.run_long(lambda: choose(files, load, current, newest))
     return choice.bundle.encode()
 
 
