@@ -95,9 +95,14 @@ class Files(Checker):
             found += [f"{node.name} lacks file {hash[:8]}" for hash in sorted(named - here)]
             if node.core.archiver is not None and node.core.archiver.files.behind:
                 found.append(f"{node.name} still ships files")
-            found += [f"{node.name} still has file {hash[:8]}" for hash in sorted(here - named - files.held.keys())]
+            if not self._awaits_witness(node):
+                found += [f"{node.name} still has file {hash[:8]}" for hash in sorted(here - named - files.held.keys())]
             found += [f"{node.name} still has parts of no file, under receipt {each.hex()}" for each in _orphans(node, here)]
         return found
+
+    def _awaits_witness(self, node: SimulatedNode) -> bool:
+        """Whether a node may keep its files, because it has a retired copy while another node stays down."""
+        return bool(node.core.custody.copies()) and not all(each.up for each in self.world.nodes.values())
 
     def _promises(self) -> list[str]:
         """The holds that must still expire. A hold granted while clocks were far ahead lasts until that time, and is exempt."""
@@ -106,6 +111,7 @@ class Files(Checker):
         return [
             f"{node.name} still promises file {hold.hash[:8]}"
             for node in nodes
+            if not self._awaits_witness(node)
             for hold in node.core.files.holds.values()
             if hold.until_ms <= wall_ms + 2 * node.core.files.hold_ms
         ]

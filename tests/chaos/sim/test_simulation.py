@@ -195,6 +195,7 @@ FOUND_BUGS = {
     1815: "the simulator muted one of a shard's two voters, and still expected progress",
     9400265: "the last purges of a deleted space arrived during a sweep, so an idle replica kept their history",
     7700599: "the copies checker counted log entries and checkpoints that a replica had received for a range that had moved",
+    7700319: "the simulator expected a node to release files while its retired copy waited for a lost witness",
 }
 """Seeds that failed once, and the bug that each found. Add new ones at the end."""
 
