@@ -96,7 +96,9 @@ class Witnesses:
             return
         end = self._held.narrowing.get(item.shard, replica.cache.interval[1])
         is_asked = (replica.replica, end) == (item.replica, item.end) if label is None else label.end <= end
-        if not is_asked or self.is_ending(item.shard, replica.raft.configuration.lineage.line):
+        # The operator may abandon a plan, and its timeline then elects a leader again.
+        is_ending = replica.raft.leader is None and self.is_ending(item.shard, replica.raft.configuration.lineage.line)
+        if not is_asked or is_ending:
             return
         has_copied = label is not None and has_entries(replica, label) and self._history.offer(replica, node, label)
         is_covered = label is not None and covers(replica, label, self._files, has_copied_history=has_copied)
