@@ -20,6 +20,7 @@ from chaos.checkers.holdings import Applied, Command, Holdings, document_in, ent
 from chaos.checkers.violation import Violation
 from chaos.sim.disk import Disk
 from cluster.ids import DocumentId, NodeId, ShardId
+from cluster.shardmap.nodes import PlacementSettings
 from cluster.storage import keys
 from cluster.storage.engine import Batch, Family
 
@@ -86,6 +87,8 @@ class Deletions(Checker):
 
     def _judge(self, deletion: _Deletion, document: DocumentId) -> None:
         node, wanted = deletion.node, self.world.scenario.limits.replication_factor
+        if self.world.scenario.rules is None:  # such a run does not store its factor, so the nodes use the default
+            wanted = min(wanted, PlacementSettings().replication_factor)
         if node.no_room:  # a full disk is a fault
             wanted = wanted // 2 + 1
         for kind, command, holders in self._dropped(deletion, document):
