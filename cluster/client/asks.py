@@ -142,7 +142,7 @@ class Asks:
     def __init__(self, connection: Connection, answer: Reply, space: str, take: int, lease: timedelta) -> None: ...
 
     def __init__(self, connection: Connection, answer: Reply, *args: Any, **kwargs: Any) -> None:
-        if "refuse" not in kwargs and not (args and callable(args[0])):
+        if "refuse" not in kwargs and (not args or isinstance(args[0], str)):
             args = (_cannot_refuse, *args)
         self._initialize(connection, answer, *args, **kwargs)
 

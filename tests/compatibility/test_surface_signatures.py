@@ -83,6 +83,11 @@ async def test_the_number_of_arguments_decides_how_an_ask_is_finished(call):
     finish.assert_called_once_with(ask, 0)
 
 
+async def test_the_third_argument_of_asks_is_refuse_unless_it_is_the_space(call):
+    asks = call(Asks, connection=Mock(), answer=AsyncMock(), refuse=None, space="shop", take=3, lease=timedelta(seconds=1))
+    assert (asks._opening.open.space, asks._opening.open.take) == ("shop", 3)
+
+
 async def test_an_ask_without_refuse_is_answered_and_released(call):
     leased = wire.LeasedAsk(document={"space": "shop", "key": "a"}, ask="7", request=b"1")
     answer, finished = AsyncMock(), asyncio.Queue()
