@@ -372,5 +372,5 @@ OTHER_OUTPUT: Final = {
     "moot shards move 1 --from n1": "a step that ends between two questions to the leader is not shown",
 }
 """Why a command runs, but shows something else here than on the page."""
-PROGRESS: Final = re.compile(r"(\d+ shards?|nothing is) left on n\d")
+PROGRESS: Final = re.compile(r"(\d+ shards?|nothing is) left on n\d|n\d still has retired copies")
 """Lines that a command prints only if it polls while the work is in that state. tests/cli checks them with a scripted node."""
