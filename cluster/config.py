@@ -528,9 +528,9 @@ class NodeConfig:
     )
     watchdog_ms: int = _setting(
         Range(100, 600_000),
-        "The CPU time after which the node's process exits if one command is still running. This is the last resort for a "
-        "command that the node cannot interrupt. Increase the time if your machines are so slow that a legitimate command "
-        "takes seconds.",
+        "The CPU time that one command may use beyond what its metered steps account for, before the node's process exits. "
+        "This is the last resort for a command that the node cannot interrupt. The process also exits if it is blocked "
+        "inside a command, without using the CPU, for six times as long.",
         unit="ms",
         default=10_000,
     )

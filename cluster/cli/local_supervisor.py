@@ -29,7 +29,8 @@ from cluster.local.local_cluster import (
     environment_of_children,
 )
 from cluster.node.guard import STUCK_SIGNAL
-from cluster.node.poison import STACK_FILE, WATCHDOG_EXIT_CODE
+from cluster.node.poison import STACK_FILE
+from cluster.node.watchdog import WATCHDOG_EXIT_CODE
 from cluster.own_folders import private
 
 LOOK_S: Final = 0.25

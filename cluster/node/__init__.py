@@ -22,7 +22,8 @@
 | `leader_transfer.py` | transfers leadership before shutdown and while the node is drained |
 | `client_spread.py` | rebalances client connections across nodes |
 | `guard.py` | interrupts document code that uses too much time or memory |
-| `poison.py` | detects commands that crash or hang the process |
+| `poison.py` | detects commands that crash the process |
+| `watchdog.py` | ends the process if a command does not finish |
 | `power_loss.py` | detects whether the machine went down while the node was running |
 | `stuck_reads.py` | detects and quarantines reads that hang the process |
 | `guest_spaces.py` | determines which spaces admit guests |

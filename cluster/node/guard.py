@@ -26,7 +26,7 @@ from cluster.documents.runaways import Interrupt, is_authors
 LOOK_MS: Final = 50
 STEP_MS: Final = 0.008
 """The time that each charged step adds to the limit. It is more than twice the slowest step in `moot bench steps`, so code
-within its budget is not interrupted, yet a default budget runs out before the watchdog kills the process.
+within its budget is not interrupted.
 """
 STUCK_SIGNAL: Final = signal.SIGPROF
 """The signal that terminates a process that is stuck in C."""

@@ -5,24 +5,21 @@ the node therefore writes a marker to a memory-mapped page, which the kernel pre
 counts the crash. A command that has crashed the process twice becomes a suspect, and is treated as if the guard had interrupted
 it (`cluster.shard.parking`).
 
-A command that the guard cannot interrupt blocks the event loop. The watchdog thread then kills the process, or the kernel does
-if the command is stuck in C (`cluster.node.guard`). In both cases the stack is written to a file. That proves the command was
-the cause, so it becomes a suspect immediately.
+A command that the guard cannot interrupt blocks the event loop. `cluster.node.watchdog` then kills the process, or the kernel
+does if the command is stuck in C (`cluster.node.guard`). In both cases the stack is written to a file. That proves the command
+was the cause, so it becomes a suspect immediately.
 
 Writing the marker takes well under a microsecond and no system call. If a power loss discards it, one crash goes uncounted.
 """
 
 from __future__ import annotations
 
-import faulthandler
 import json
 import logging
 import mmap
 import os
 import re
 import struct
-import threading
-import time
 from pathlib import Path
 
 from cluster.documents.sandbox.author_types import PREFIX
@@ -35,7 +32,6 @@ ENDINGS_TO_SUSPECT = 2
 STACK_FILE = "stuck.txt"
 STACK_BYTES_MAX = 16_384
 HOOK_EXIT_CODE = 86
-WATCHDOG_EXIT_CODE = 87
 _MARKER = struct.Struct("<QQQQ")
 _ACTIVE = 1
 _AUTHORS_FRAME = re.compile(rf'File "{PREFIX}\w+/(?:[^"]*/)?([^"/]{{1,100}})", line (\d+) in ')
@@ -139,43 +135,3 @@ class PageMarker:
             return {(int(shard), int(index), int(offset)): int(count) for shard, index, offset, count in rows}
         except (OSError, ValueError, TypeError):
             return {}
-
-
-class Watchdog:
-    """A thread that kills the process if one command runs for longer than `limit_ms` of wall-clock time.
-
-    The limit is far longer than a command takes to use up any valid step budget.
-    """
-
-    def __init__(self, marker: PageMarker, limit_ms: int) -> None:
-        self._marker = marker
-        self._limit_ms = limit_ms
-        self._stopped = threading.Event()
-        self._thread = threading.Thread(target=self._watch, name="watchdog", daemon=True)
-
-    def start(self) -> None:
-        self._thread.start()
-
-    def stop(self) -> None:
-        self._stopped.set()
-        if self._thread.is_alive():
-            self._thread.join(timeout=1)
-
-    def _watch(self) -> None:
-        """Check, four times per `limit_ms`, whether the same command is still running."""
-        seen: tuple[int, int, int] | None = None
-        since_ms = 0.0
-        while not self._stopped.wait(self._limit_ms / 4000):
-            now_ms = time.monotonic() * 1000
-            running = self._marker.running() if self._marker.active else None
-            if running != seen:
-                seen = running
-                since_ms = now_ms
-            elif running is not None and now_ms - since_ms > self._limit_ms:
-                shard, index, offset = running
-                _log.critical(
-                    "command %(offset)d of entry %(entry)d of shard %(shard)d ran longer than %(limit_ms)d ms",
-                    log_event("command_too_long", shard=shard, entry=index, offset=offset, limit_ms=self._limit_ms),
-                )
-                faulthandler.dump_traceback(self._marker.stack_file)
-                os._exit(WATCHDOG_EXIT_CODE)

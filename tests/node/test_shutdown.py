@@ -17,9 +17,10 @@ from cluster.node.guard import Guard
 from cluster.node.loop import NodeLoop
 from cluster.node.membership.gossip import NodeGossip
 from cluster.node.node import Node
-from cluster.node.poison import PageMarker, Watchdog
+from cluster.node.poison import PageMarker
 from cluster.node.power_loss import PowerLossDetector
 from cluster.node.stuck_reads import StuckReads
+from cluster.node.watchdog import Watchdog
 from cluster.storage.rocks import RocksEngine
 from cluster.transport.tcp import TcpPeerTransport
 from tests.node.membership.test_bootstrap import configured

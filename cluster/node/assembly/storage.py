@@ -11,11 +11,12 @@ from cluster.node.membership.bootstrap import (
     Bootstrap,
 )
 from cluster.node.membership.cluster_file import ClusterFile
-from cluster.node.poison import PageMarker, Watchdog
+from cluster.node.poison import PageMarker
 from cluster.node.power_loss import PowerLossDetector, kernel_boot_id
 from cluster.node.resource_usage import ResourceUsage, measure
 from cluster.node.safety_copies import DiskSafetyCopies
 from cluster.node.stuck_reads import StuckReads
+from cluster.node.watchdog import Watchdog
 from cluster.storage.rocks import RocksEngine
 
 if TYPE_CHECKING:
