@@ -36,6 +36,7 @@ from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
+from cluster.shard.model.message_chains import MessageChains
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.recent_work import RecentWork
@@ -154,6 +155,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named())
     uploads, usage = Uploads(files), Usage(leasing=not is_router(around.node))
     shares, traces = FairShareAccounting(around.clock), Traces(around.node, around.clock)
+    chains = MessageChains(around.clock)
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations, around.core.history_ms)
     uploaded_files = partial(UploadedFiles, files, uploads, usage, metadata.settings)
     remembered = node_metadata.directory(around.engine)
@@ -170,7 +172,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         programs=programs,
         files=files,
         applier=ApplierDependencies(
-            metadata, programs, usage, around.work, shares, traces, around.marker, around.cluster_id, around.stuck_at
+            metadata, programs, usage, around.work, shares, traces, around.marker, around.cluster_id, around.stuck_at, chains
         ),
         batcher=BatcherDependencies(
             metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure, around.clock
@@ -220,6 +222,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         work=around.work,
         shares=shares,
         traces=traces,
+        chains=chains,
         liveness=liveness,
         shared_groups=shared_groups,
         replicas=_opened(held, open_held, around.engine, now_ms),

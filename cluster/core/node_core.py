@@ -95,6 +95,7 @@ from cluster.shard.messages.divergence import Divergence
 from cluster.shard.messages.ready import CloseItem, ReadyBuilder, ResetItem
 from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
+from cluster.shard.model.message_chains import MessageChains
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.recent_work import RecentWork
@@ -136,6 +137,7 @@ class NodeCore:
         work: RecentWork,
         shares: FairShareAccounting,
         traces: Traces,
+        chains: MessageChains,
         liveness: NodeLiveness,
         shared_groups: Counter[NodeId],
         replicas: dict[ShardId, ShardReplica],
@@ -174,6 +176,7 @@ class NodeCore:
         self.usage = usage
         self.work = work
         self.traces = traces
+        self.chains = chains
         self._shares = shares
         self.liveness = liveness
         self.pacer = Pacer(peers, shared_groups, config.heartbeat_ms, config.election_timeout_ms)
@@ -229,11 +232,11 @@ class NodeCore:
 
         # Clients.
         self._unquiescer = Unquiescer(context)
-        self.routes = Routes(context, traces, self._unquiescer.hasten, timeout_ms, now_ms)
+        self.routes = Routes(context, traces, chains, self._unquiescer.hasten, timeout_ms, now_ms)
         self.streams = Streams(context, self.routes)
         self.control = ControlCalls(self._turn)
         self._outbox = Outbox(context, files, self.streams)
-        self.document_streams = DocumentStreams(context, traces, self.streams, self.close_stream)
+        self.document_streams = DocumentStreams(context, traces, chains, self.streams, self.close_stream)
 
         # Replicas.
         self._peer_failures = PeerFailures(context, self.streams, transfers, timeout_ms)

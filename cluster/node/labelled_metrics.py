@@ -8,12 +8,13 @@ Invariants:
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import nlargest
 from typing import Final
 
 from cluster.core.node_core import NodeCore
-from cluster.ids import NodeId, ShardId
+from cluster.ids import Name, NodeId, ShardId
 from cluster.node.admin.recent_work import workers_at_work
 from cluster.transport.tcp_packets import Packets
 
@@ -32,6 +33,10 @@ LABELLED: Final[Mapping[str, tuple[str, str]]] = {
     "moot_space_workers_behind_seconds": (
         "space",
         "How long a space's active workers have had a continuous backlog of asks, in the shards that this node leads.",
+    ),
+    "moot_space_looping_documents": (
+        "space",
+        "Documents that keep sending messages in a chain of 1,000 or more, in the shards that this node leads.",
     ),
     "moot_shard_commands_total": ("shard", "Commands that this node has applied, per shard."),
     "moot_shard_lag_entries": (
@@ -130,6 +135,7 @@ class LabelledMetrics:
             "moot_space_failures_total": self._failed.values,
             "moot_space_flow_failures_total": self._flows.values,
             "moot_space_workers_behind_seconds": _highest(self._workers_behind().items()),
+            "moot_space_looping_documents": self._per_space(each.document for each in core.chains.looping()),
             "moot_shard_commands_total": self.commands.values,
             "moot_shard_lag_entries": _highest((str(shard), lag) for shard, lag in lags.items()),
             "moot_peer_silence_seconds": _highest(self._silences()),
@@ -153,6 +159,10 @@ class LabelledMetrics:
         for (space, _), progress in workers_at_work(self._core, time.time() * 1000).items():
             behind[space] = max(behind.get(space, 0.0), progress.behind_ms / 1000)
         return behind
+
+    def _per_space(self, documents: Iterable[Name]) -> ByLabel:
+        counts = Counter(space for space, _ in documents)
+        return _highest((dict.fromkeys(self._core.usage.spaces, 0) | counts).items())
 
     def _silences(self) -> Iterator[tuple[str, float]]:
         for peer in self._core.peers:

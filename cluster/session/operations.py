@@ -145,6 +145,10 @@ class Operation(Struct, array_like=True, gc=False):
     # SEND: 1 if the message may run only in the epoch `pin` itself.
     pin_is_exact = cast(int, _Alias("credit"))
 
+    # DELIVER: the length of the chain of messages that ends with this one (`cluster.shard.model.message_chains`). Nodes before
+    # 0.5 send 0 and ignore it.
+    hops = cast(int, _Alias("credit"))
+
     # READ, WATCH, ARGUMENTS: the arguments of views and windows, or empty. WATCH, ARGUMENTS: their version.
     arguments = cast(bytes, _Alias("payload"))
     version = cast(int, _Alias("sequence"))

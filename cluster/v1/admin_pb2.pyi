@@ -941,6 +941,7 @@ class RecentWork(_message.Message):
     STREAMS_MAX_FIELD_NUMBER: _builtins.int
     WATCHES_MAX_FIELD_NUMBER: _builtins.int
     PEERS_HANGING_FIELD_NUMBER: _builtins.int
+    LOOPING_FIELD_NUMBER: _builtins.int
     window_ms: _builtins.int
     """The length of the measurement period, in milliseconds."""
     busy_ms: _builtins.int
@@ -1001,6 +1002,10 @@ class RecentWork(_message.Message):
     def peers_hanging(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Peers that appear to hang: their hosts acknowledge packets, but their processes have sent nothing for several seconds."""
 
+    @_builtins.property
+    def looping(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoopingDocument]:
+        """Some of the documents that are in a loop of messages, in the shards that the node leads."""
+
     def __init__(
         self,
         *,
@@ -1023,14 +1028,45 @@ class RecentWork(_message.Message):
         streams_max: _builtins.int = ...,
         watches_max: _builtins.int = ...,
         peers_hanging: _abc.Iterable[_builtins.str] | None = ...,
+        looping: _abc.Iterable[Global___LoopingDocument] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["longest", b"longest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["busy_ms", b"busy_ms", "calls", b"calls", "clients", b"clients", "documents", b"documents", "failures", b"failures", "handlers", b"handlers", "longest", b"longest", "p99_ms", b"p99_ms", "packets", b"packets", "peers_hanging", b"peers_hanging", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "streams_max", b"streams_max", "sync_ms", b"sync_ms", "syncs", b"syncs", "watches_max", b"watches_max", "window_ms", b"window_ms", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["busy_ms", b"busy_ms", "calls", b"calls", "clients", b"clients", "documents", b"documents", "failures", b"failures", "handlers", b"handlers", "longest", b"longest", "looping", b"looping", "p99_ms", b"p99_ms", "packets", b"packets", "peers_hanging", b"peers_hanging", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "streams_max", b"streams_max", "sync_ms", b"sync_ms", "syncs", b"syncs", "watches_max", b"watches_max", "window_ms", b"window_ms", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecentWork: _TypeAlias = RecentWork  # noqa: Y015
+
+@_typing.final
+class LoopingDocument(_message.Message):
+    """A document that keeps sending messages in a chain of 1,000 or more, in which each message causes the next."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    DOCUMENT_FIELD_NUMBER: _builtins.int
+    HOPS_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The name of the space."""
+    document: _builtins.str
+    """The document, as `space/key`. Empty unless the caller is an operator."""
+    hops: _builtins.int
+    """The length of the chain."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        document: _builtins.str = ...,
+        hops: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "hops", b"hops", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LoopingDocument: _TypeAlias = LoopingDocument  # noqa: Y015
 
 @_typing.final
 class HandlerTime(_message.Message):

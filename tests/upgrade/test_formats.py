@@ -331,4 +331,5 @@ def test_answers_to_nodes_of_a_release_lack_what_their_gateways_would_refuse(rel
         method: sorted(path for path, since in ADDED_TO_ANSWERS.get(method, {}).items() if since > ANSWERS_OF[release])
         for method in answers
     }
-    assert answers == left_out
+    outermost = {method: [path for path in paths if path.rpartition(".")[0] not in paths] for method, paths in left_out.items()}
+    assert answers == outermost

@@ -16,6 +16,7 @@ from cluster.core.context import CoreContext
 from cluster.empty import NO_ENTRIES
 from cluster.ids import ShardId
 from cluster.session.operations import Delta, Operation, Reply
+from cluster.shard.model.message_chains import MessageChains
 from cluster.shard.model.traces import Traces
 from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.links import FOLLOWS_MAX
@@ -48,9 +49,12 @@ class DocumentStreams:
     partition: a simulated partition, set only in tests.
     """
 
-    def __init__(self, context: CoreContext, traces: Traces, streams: Streams, close: Callable[[int], None]) -> None:
+    def __init__(
+        self, context: CoreContext, traces: Traces, chains: MessageChains, streams: Streams, close: Callable[[int], None]
+    ) -> None:
         self._node = context.node
         self._traces = traces
+        self._chains = chains
         self._replicas = context.replicas
         self._schedule = context.schedule
         self._work_for = context.work_for
@@ -87,6 +91,7 @@ class DocumentStreams:
             self._streams.grant(stream.number, watch, credit_bytes)
         if self._traces.causes:
             self._traces.sending((self._node, stream.number), operations)
+        self._chains.sending(operations)
         self._streams.submit(stream.number, operations, now_ms)
 
     def forget(self, shard: ShardId) -> None:

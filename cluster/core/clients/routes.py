@@ -13,6 +13,8 @@ from cluster.placement.recovery_sources import has_quorum
 from cluster.session.failures import failure_of
 from cluster.session.operations import COMMAND_KINDS, Kind, Operation, Reply, are_commands
 from cluster.shard.messages.ready import ForwardItem, GrantItem, StreamKey
+from cluster.shard.model.entries import is_document
+from cluster.shard.model.message_chains import MessageChains
 from cluster.shard.model.traces import Traces
 from cluster.shard.replica import ShardReplica
 
@@ -34,7 +36,13 @@ class Routes:
     """
 
     def __init__(
-        self, context: CoreContext, traces: Traces, used: Callable[[ShardId], None], patience_ms: float, now_ms: float
+        self,
+        context: CoreContext,
+        traces: Traces,
+        chains: MessageChains,
+        used: Callable[[ShardId], None],
+        patience_ms: float,
+        now_ms: float,
     ) -> None:
         self._node = context.node
         self._replicas = context.replicas
@@ -44,6 +52,7 @@ class Routes:
         self._schedule = context.schedule
         self._turn = context.turn
         self._traces = traces
+        self._chains = chains
         self._contain = context.contain
         self._used = used
         self.unreachable_leaders = UnreachableLeaders(context, self.reached, patience_ms, now_ms)
@@ -171,6 +180,8 @@ class Routes:
         self._used(shard)
         if not are_commands(operations) and any(operation.stays for operation in operations):
             self._schedule.watches(shard, stream)
+        if operations and is_document(operations[0].principal):  # documents and clients never share a stream
+            self._chains.arrived(operations)
         replica.submit(stream, operations)
         self._schedule.ready[shard] = None
         self._schedule.moved[shard] = None

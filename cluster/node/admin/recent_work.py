@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict
 from functools import partial
 from heapq import nlargest
@@ -16,7 +16,7 @@ from typing import Final
 from cluster.access import Role
 from cluster.core.clients.streams import WATCHES_PER_STREAM_MAX
 from cluster.core.node_core import NodeCore
-from cluster.ids import DocumentId, Principal
+from cluster.ids import DocumentId, Name, Principal
 from cluster.node.admin.context import AdminContext, Row
 from cluster.shard.model.recent_work import SLICE_S, SLICES, Part, Summary
 from cluster.shard.proposals.asks import Progress, QueueName
@@ -49,6 +49,8 @@ def recent_work(context: AdminContext, caller: str) -> Row:
     access = context.core.metadata.current.access
     sees_names = not access.secure or access.allows(Principal.parse(caller), Role.OPERATOR)
     told["failures"] = list(_failures(context, wall_ms, sees_names=sees_names))
+    looping = [(each.document, {"hops": each.hops}) for each in context.core.chains.looping()]
+    told["looping"] = _some_per_space(looping, sees_names=sees_names)
     if found.longest is not None:
         took_s, part = found.longest
         told["longest"] = _document_row(part, took_s) if sees_names else {"ms": took_s * 1000}
@@ -105,6 +107,16 @@ def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Ite
             "handler": _handler(last[name].channel) if sees_names else "",
             "replaced_ago_ms": max(0, round(wall_ms - replaced_ms)) if replaced_ms <= last[name].time_ms else None,
         }
+
+
+def _some_per_space(documents: Iterable[tuple[Name, Row]], *, sees_names: bool) -> list[Row]:
+    """Return the rows of a few documents in each of a few spaces, so that one space cannot displace the others."""
+    spaces: dict[str, list[Row]] = {}
+    for (space, key), details in documents:
+        rows = spaces.setdefault(space, [])
+        if len(rows) < SHOWN_MAX:
+            rows.append({"space": space, "document": str(DocumentId(space, key)) if sees_names else "", **details})
+    return [row for space in sorted(spaces)[:SHOWN_MAX] for row in spaces[space]]
 
 
 def _handlers(found: Summary) -> list[Row]:

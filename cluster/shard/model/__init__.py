@@ -19,6 +19,7 @@ settings         the settings of spaces
 usage            metered usage, and the balances of spaces
 recent_work      which documents and clients have recently used this node's time
 fair_shares      decaying CPU usage per space and principal
+message_chains   detects documents that message each other without end
 traces           the traces that pass through a node
 read_observer    how reads report failures in document code
 cluster_metadata the replicated state of the system shard

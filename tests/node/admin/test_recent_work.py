@@ -17,6 +17,7 @@ from cluster.node.call_times import CallTimes
 from cluster.node.loop import monotonic_ms
 from cluster.node.peer_packets import PeerPackets
 from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.model.message_chains import LoopingDocument
 from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.proposals.asks import Progress
 
@@ -38,8 +39,10 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     request_tracker = SimpleNamespace(workers=lambda wall_ms: {("burn", "pay@acme"): Progress(1, 2.0, 3, 4.0)})
     space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
     heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
+    looping = [LoopingDocument(("burn", str(key)), 1_500) for key in range(9)] + [LoopingDocument(("echo", "a"), 1_000)]
     core = SimpleNamespace(
         work=work,
+        chains=SimpleNamespace(looping=lambda: looping),
         metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),
         router=SimpleNamespace(shard_of=lambda space, key: 2),
         replicas=dict.fromkeys((1, 2), SimpleNamespace(request_tracker=request_tracker)),
@@ -73,6 +76,7 @@ def test_operators_are_told_names(access: Access, caller: str) -> None:
     assert told["workers"] == [
         {"space": "burn", "principal": "pay@acme", "in_work": 2, "oldest_ms": 2, "documents_waiting": 6, "behind_ms": 4}
     ]
+    assert [each["document"] for each in told["looping"]] == [*(f"burn/{key}" for key in range(5)), "echo/a"]
     assert [tuple(each.values()) for each in told["clients"]] == [("kiosk@acme", 600, 0), ("wall@acme", 0, 70)]
 
 
@@ -88,6 +92,7 @@ def test_others_are_told_times(caller: str) -> None:
     told = asked(SECURE, caller)
     p99_ms = told.pop("p99_ms")
     assert 2_000 <= p99_ms < 2_400
+    assert {tuple(each.values()) for each in told.pop("looping")} == {("burn", "", 1_500), ("echo", "", 1_000)}
     assert told == {
         "window_ms": 3_000,
         "busy_ms": 4_000,

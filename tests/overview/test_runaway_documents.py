@@ -1,0 +1,23 @@
+"""Tests the findings of `moot status` about documents whose code keeps causing work."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.overview.test_bottlenecks import found, texts, told
+
+
+def looping(*keys: str, hops: int = 1_000) -> list[dict[str, Any]]:
+    return [{"space": "echo", "document": key and f"echo/{key}", "hops": hops} for key in keys]
+
+
+def test_a_loop_across_nodes_is_one_warning() -> None:
+    (loop,) = found(told("n1", looping=looping("b", hops=4_200)), told("n2", looping=looping("a")))
+    assert (loop["severity"], loop["about"]) == ("warning", "message_loop")
+    assert loop["text"] == "messages from echo/a, echo/b keep causing further messages: a chain of 4,200 has not ended"
+    assert "moot doc log echo/a;" in loop["next"]
+
+
+def test_a_long_ring_is_abbreviated_and_an_observer_sees_only_the_space() -> None:
+    assert "from echo/a, echo/b, echo/c and others keep" in texts(told("n1", looping=looping(*"abcd")))[0]
+    assert "from documents of echo keep" in texts(told("n1", looping=looping("", "")))[0]
