@@ -21,7 +21,7 @@ from chaos.sim.guard import AmbientAccess
 from cluster.chaos.declaration import Chaos, Declaration, Silent, Worker
 from cluster.documents.state import Refused
 from cluster.errors import ClusterError, InvalidPayload, TooLarge
-from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.model.failures import HandlerFailure
 from cluster.simulate import Asked
 from cluster.workers.functions import Final as End
 

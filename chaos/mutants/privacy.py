@@ -267,7 +267,7 @@ def old_export_in_new_measure(patch: Patch) -> None:
 
 @mutant("a feed ignores `listing`", case="field/field policy/plain/aggregate/hidden write/unlisted key")
 def feed_ignores_listing(patch: Patch) -> None:
-    patch.set(queries, "check_may_list", lambda metadata, programs, space, caller: None)
+    patch.set(queries, "check_may_list", lambda metadata, programs, gates, space, caller: None)
 
 
 @mutant(

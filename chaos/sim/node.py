@@ -38,9 +38,9 @@ from cluster.ids import NodeId, ShardId
 from cluster.node.stall_heartbeats import LOOKS_PER_TIMEOUT
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Delta, Operation, Reply
-from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.reads.connections import GRACE_MS
 from cluster.simulate.driver import APPLIED, APPLYING, CoreDriver, Deliver, Point
 from cluster.storage.engine import Family

@@ -200,8 +200,9 @@ def errors(
 ) -> Exit:
     """Show recent errors in a space's code, including commands that exceeded their budget, with the failing line.
 
-    The command queries all nodes. Nodes lose these errors on restart, but `moot doc replay` can reproduce them. Clients see
-    only the error ID or the name of the exceeded limit.
+    The command queries all nodes. Nodes lose these errors on restart, but `moot doc replay` can reproduce them. A node keeps
+    up to 1,000 errors or 4 MB, of which each space has an equal share. Clients see only the error ID or the name of the
+    exceeded limit.
 
     Exit codes: 0 success. 1 no node knows the given --id. 3 no node is reachable.
 

@@ -26,7 +26,7 @@ from cluster.placement.recovery_sources import recovered_replica
 from cluster.raft.config import RaftConfig
 from cluster.raft.configuration import highest_of
 from cluster.router import Router
-from cluster.shard.apply.applier import ApplierDependencies, HandlerFailure
+from cluster.shard.apply.applier import ApplierDependencies
 from cluster.shard.apply.runner import RunningMarker
 from cluster.shard.assembly import Dependencies, open_replica
 from cluster.shard.compaction import CompactionConfig
@@ -34,6 +34,7 @@ from cluster.shard.members import Members
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import COMMANDS_MAX
+from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
 from cluster.shard.model.message_chains import MessageChains
@@ -219,6 +220,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         files=files,
         uploads=uploads,
         usage=usage,
+        on_failure=around.on_failure,
         work=around.work,
         shares=shares,
         traces=traces,

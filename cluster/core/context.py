@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from cluster.core.clients.gates import StatelessGates
 from cluster.core.clocks import Clocks
 from cluster.core.cluster_time import ClusterTime
 from cluster.core.containment import Containment, WorkFor
@@ -51,6 +52,7 @@ class CoreContext:
     router: Router
     metadata: MetadataCache
     programs: ProgramCache
+    gates: StatelessGates
     liveness: NodeLiveness
     pacer: Pacer
     clocks: Clocks

@@ -34,6 +34,7 @@ from cluster.core.clients.aggregates import Aggregates
 from cluster.core.clients.balances import Balances
 from cluster.core.clients.control import ControlCalls
 from cluster.core.clients.document_streams import DocumentStreams
+from cluster.core.clients.gates import StatelessGates
 from cluster.core.clients.live_queries import LiveQueries
 from cluster.core.clients.routes import Routes
 from cluster.core.clients.streams import Streams
@@ -93,6 +94,7 @@ from cluster.router import Router
 from cluster.session.operations import Operation
 from cluster.shard.messages.divergence import Divergence
 from cluster.shard.messages.ready import CloseItem, ReadyBuilder, ResetItem
+from cluster.shard.model.failures import OnFailure
 from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
 from cluster.shard.model.message_chains import MessageChains
@@ -134,6 +136,7 @@ class NodeCore:
         files: Files,
         uploads: Uploads,
         usage: Usage,
+        on_failure: OnFailure,
         work: RecentWork,
         shares: FairShareAccounting,
         traces: Traces,
@@ -216,6 +219,7 @@ class NodeCore:
             cluster_id=cluster_id,
             metadata=metadata,
             programs=programs,
+            gates=StatelessGates(usage, on_failure, lambda: self.cluster_time.read(self._now_ms)),
             liveness=liveness,
             pacer=self.pacer,
             clocks=self.clocks,
@@ -336,7 +340,7 @@ class NodeCore:
             self.placement,
             now_ms,
         )
-        aggregates = Aggregates(context, usage, self.streams)
+        aggregates = Aggregates(context, self.streams)
         self.live_queries = LiveQueries(context, self.streams, aggregates, self.close_stream)
         self._parts_before: tuple[BackgroundTask, ...] = (
             copies_aside,

@@ -38,7 +38,8 @@ from cluster.shardmap.map import SYSTEM_SPACE
 ROUTER_ITEMS: Final = frozenset((ForwardItem, GrantItem, CloseItem, ResetItem, ReachRequest, MetadataRequest, BundleRequest))
 """The only items that a member accepts from a router."""
 REFRESH_ISSUER: Final = "RefreshIssuer"
-"""The only admin call that a member accepts from a router (see `cluster.node.router.issuers`)."""
+REPORT_FAILURE: Final = "ReportFailure"
+"""The only admin calls that a member accepts from a router (see `issuers` and `failures` in `cluster.node.router`)."""
 FORGET_TIMEOUTS: Final = 5
 """The number of election timeouts without contact after which a router is forgotten. It can attach again at any time."""
 
@@ -118,7 +119,7 @@ class Routers:
 def check_routed(operation: Operation) -> None:
     """Raise PermissionDenied unless a gateway could have sent this operation on behalf of a client."""
     kind, principal = operation.kind, operation.principal
-    if kind == Kind.CONTROL and operation.channel == REFRESH_ISSUER:
+    if kind == Kind.CONTROL and operation.channel in (REFRESH_ISSUER, REPORT_FAILURE):
         return
     reserved = principal.endswith(_RESERVED) and (principal, kind) not in _GATEWAY_ROLES
     if reserved and kind == Kind.SEND and operation.channel == HTTP_CHANNEL:

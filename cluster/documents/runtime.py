@@ -261,8 +261,8 @@ class Outcome(Struct, gc=False):
 
 
 @dataclass(slots=True, frozen=True)
-class ReadFailure:
-    """A report for operators about a view, policy or gate that failed during a read.
+class CodeFailure:
+    """A report for operators about author code that failed.
 
     what: the member that failed, such as "view best".
     error_id: the ID that viewers see.
@@ -272,6 +272,22 @@ class ReadFailure:
     what: str
     error_id: str
     error: str
+
+
+@dataclass(slots=True, frozen=True)
+class Verdict:
+    """The result of a gate that runs without a document. It is true if the gate admits the principal.
+
+    steps: the steps that the gate used.
+    failure: set if the gate failed, which denies access.
+    """
+
+    admitted: bool
+    steps: int = 0
+    failure: CodeFailure | None = None
+
+    def __bool__(self) -> bool:
+        return self.admitted
 
 
 @dataclass(slots=True, frozen=True)
@@ -480,12 +496,8 @@ class MergedPage(Followed, Protocol):
 class Aggregated(Protocol):
     """An aggregate that a program declares over its documents."""
 
-    def admits(self, who: Principal) -> bool:
-        """Whether a principal passes the aggregate's gate. A gate that fails denies access."""
-        ...
-
-    def steps_read(self) -> int:
-        """Return the steps that the gate has used since the last call."""
+    def admits(self, who: Principal) -> Verdict:
+        """Whether a principal passes the aggregate's gate."""
         ...
 
     def given(self, shown: bytes | None) -> bytes | None:
@@ -851,7 +863,7 @@ class Instance(Protocol):
         """Start tracking the view of the visibility class of `who`, from the current state."""
         ...
 
-    def read_failures(self) -> list[ReadFailure]:
+    def read_failures(self) -> list[CodeFailure]:
         """Return the reads that failed since the last call. The list is bounded, and each failure is reported once."""
         ...
 
@@ -942,7 +954,7 @@ class Program(Protocol):
         """Serve an HTTP request for a public static file. Raises UnknownRoute if there is no such file."""
         ...
 
-    def lists_to(self, who: Principal) -> bool:
+    def lists_to(self, who: Principal) -> Verdict:
         """Whether the class allows a principal to list the keys of all documents."""
         ...
 

@@ -13,7 +13,7 @@ from cluster.raft.core import Raft
 from cluster.raft.events import Liveness
 from cluster.raft.messages import Configuration
 from cluster.shard.amnesia import Amnesia
-from cluster.shard.apply.applier import Applier, ApplierDependencies, HandlerFailure
+from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.isolations import Isolations
 from cluster.shard.members import Members
@@ -22,6 +22,7 @@ from cluster.shard.model.compilations import Compilations
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import COMMANDS_MAX
+from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.files import Files, Upload
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache

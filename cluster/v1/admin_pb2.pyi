@@ -1145,7 +1145,7 @@ class RecentFailures(_message.Message):
     space: _builtins.str
     """The name of the space."""
     count: _builtins.int
-    """The number of recent failures. A node retains only its latest 1,000 failures across all spaces, so the true number can be
+    """The number of recent failures. A node retains at most 1,000 failures across all spaces, so the true number can be
     higher.
     """
     handler: _builtins.str

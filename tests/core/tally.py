@@ -14,13 +14,13 @@ import msgspec
 from cluster.documents.runtime import (
     DELETE_CHANNEL,
     Code,
+    CodeFailure,
     Instance,
     Invocation,
     Limits,
     Outcome,
     Program,
     Projection,
-    ReadFailure,
     Settings,
 )
 from cluster.documents.views.answers import AnswerRedactor
@@ -151,7 +151,7 @@ class TallyInstance(Instance):
     def steps_read(self) -> int:
         return 0
 
-    def read_failures(self) -> list[ReadFailure]:
+    def read_failures(self) -> list[CodeFailure]:
         return []
 
     def patch_since(self, changes: list[Any], who: Principal) -> bytes | None:

@@ -25,9 +25,9 @@ from cluster.errors import ApplyHalted
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
-from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap import nodes as registry

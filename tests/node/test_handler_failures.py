@@ -3,8 +3,8 @@
 from datetime import timedelta
 
 from cluster.ids import DocumentId
-from cluster.node.handler_failures import LOGGED_EVERY_MS, HandlerFailures
-from cluster.shard.apply.applier import HandlerFailure
+from cluster.node.handler_failures import KEPT_BYTES_MAX, KEPT_MAX, LOGGED_EVERY_MS, HandlerFailures
+from cluster.shard.model.failures import HandlerFailure
 from cluster.simulate import simulate
 from tests.node.parcel import Parcel
 
@@ -30,8 +30,35 @@ def test_the_log_names_an_error_as_the_client_does_and_counts_the_rest(caplog):
 def test_a_huge_text_is_kept_without_its_middle():
     failures = HandlerFailures(lambda: 0.0)
     failures.note(HandlerFailure("e", DocumentId("shop", "a"), 0, 1, "buy", "ann@acme", 0, f"line 3{'x' * 3_000_000}end"))
-    text = failures.recent[0].traceback
+    text = next(iter(failures.recent)).traceback
     assert (text[:6], text[-3:], len(text) <= 8192) == ("line 3", "end", True)
+
+
+def note(failures, space, count, text="ValueError"):
+    for number in range(count):
+        failures.note(HandlerFailure("e", DocumentId(space, "a"), 0, number, "buy", "ann@acme", 0, text))
+
+
+def test_a_noisy_space_displaces_only_what_exceeds_the_share_of_another():
+    failures = HandlerFailures(lambda: 0.0)
+    note(failures, "quiet", 2)
+    note(failures, "noisy", KEPT_MAX)
+    note(failures, "noisier", 2 * KEPT_MAX)
+    share = (KEPT_MAX - 2) // 2
+    expected = [("quiet", 0), ("quiet", 1)]
+    expected += [
+        (space, at) for space, end in (("noisy", KEPT_MAX), ("noisier", 2 * KEPT_MAX)) for at in range(end - share, end)
+    ]
+    assert [(each.document.space, each.index) for each in failures.recent] == expected
+
+
+def test_the_total_is_bounded_in_bytes_and_for_any_number_of_spaces():
+    failures = HandlerFailures(lambda: 0.0)
+    note(failures, "wordy", KEPT_MAX, "\N{GRINNING FACE}" * 8000)
+    assert KEPT_BYTES_MAX / 2 < sum(len(each.traceback.encode()) for each in failures.recent) <= KEPT_BYTES_MAX
+    for number in range(KEPT_MAX + 5):
+        note(failures, f"s{number}", 1)
+    assert [each.document.space for each in failures.recent] == [f"s{number}" for number in range(5, KEPT_MAX + 5)]
 
 
 def test_flows_that_do_not_go_on_are_counted_apart():

@@ -14,7 +14,7 @@ import msgspec
 from cluster.documents.runtime import UPGRADE_CHANNEL
 from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.session.operations import Delta, Kind, Operation, Reply
-from cluster.shard.apply.applier import Applier, ApplierDependencies, HandlerFailure
+from cluster.shard.apply.applier import Applier, ApplierDependencies
 from cluster.shard.apply.upgrades import UpgradeOrder
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -22,6 +22,7 @@ from cluster.shard.model.deployments import Space
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
+from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
 from cluster.shard.model.metadata_cache import MetadataCache

@@ -125,6 +125,7 @@ _SINCE_5 = {
     "Held.labels": "0.5.0: older releases ignore it or drop it; it is then read from the copy's data again",
     "Held.healthy_ms": "0.5.0: older releases ignore it or drop it; the copy's time until expiry then starts again",
     "Held.reported": "0.5.0: older releases ignore it or drop it; a repeated split then replaces the replica",
+    "call ReportFailure": "0.5.0: an older member rejects it, and the failure is not recorded",
     "Aside.place": "0.5.0: 0.4.0 ignores it, and sees only the copies that are in the place that it knows",
     "CopyQuery.label": "0.5.0: 0.4.0 ignores it, and responds about its replica as a whole",
     "CopyReply.covers": "0.5.0: false from 0.4.0, which counts as a witness only if all voters respond",
@@ -530,6 +531,8 @@ def _calls() -> Iterator[Format]:
         yield _json(f"call {method.name}", PEER, method.request)
         yield _json(f"answer {method.name}", PEER, method.response)
     yield _packed("call AskNode", PEER, "cluster.node.admin.node_calls:NodeCall")
+    with suppress(ImportError):  # releases before 0.5 have no such call
+        yield _json("call ReportFailure", PEER, importlib.import_module("cluster.node.router.failures").GateFailure)
     yield _packed("answer AskNode", PEER, "cluster.node.admin.node_calls:NodeAnswer")
 
 

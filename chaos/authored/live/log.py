@@ -24,8 +24,8 @@ from cluster.ids import DocumentId, Position, Principal
 from cluster.overview.history import Ask, read_history, what_of
 from cluster.replay.file import command_row, exported
 from cluster.replay.verify import Replay, instance_in
-from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.model.entries import CommandKind
+from cluster.shard.model.failures import HandlerFailure
 
 _KINDS: Final = {"alarm": CommandKind.ALARM, "answer": CommandKind.ANSWER}
 FAILURES: Final = 100

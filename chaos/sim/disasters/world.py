@@ -29,8 +29,8 @@ from cluster.errors import ApplyHalted, ClusterError
 from cluster.gossip.config import GossipConfig
 from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, ShardId
 from cluster.node.poison import ENDINGS_TO_SUSPECT
-from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.parking import RETRY_PATIENCE
 
 RESTART_MS = 100.0

@@ -16,6 +16,7 @@
 | `presence.py` | rate-limits presence updates |
 | `document_streams.py` | the internal streams that carry links and messages between documents |
 | `listings.py` | page tokens for listings that span all shards |
+| `gates.py` | runs the gates of aggregates and listings, and records their failures |
 | `aggregates.py` | scatter-gather queries for aggregates and index pages |
 | `live_queries.py` | keeps watched aggregates and index pages up to date |
 | `live_parts.py` | long-polls all shards for their partial results of one live query |

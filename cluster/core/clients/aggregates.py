@@ -22,10 +22,9 @@ from cluster.core.clients.streams import Streams
 from cluster.core.context import CoreContext
 from cluster.documents.runtime import Aggregated, Merged
 from cluster.errors import ClusterError, InvalidRequest, PermissionDenied, Unavailable
-from cluster.ids import SYSTEM_SHARD, Principal
+from cluster.ids import SYSTEM_SHARD
 from cluster.payloads import Relayed
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply
-from cluster.shard.model.usage import Usage
 from cluster.shard.reads.changes import PUBLIC
 from cluster.shard.reads.totals import Part
 from cluster.shard.refusals import failure_for_clients
@@ -76,8 +75,8 @@ class _Round:
 class Aggregates:
     """A background task that runs the aggregate, index and feed queries of this node's clients across all shards."""
 
-    def __init__(self, context: CoreContext, usage: Usage, streams: Streams) -> None:
-        self._usage = usage
+    def __init__(self, context: CoreContext, streams: Streams) -> None:
+        self._gates = context.gates
         self._node = context.node
         self._router = context.router
         self._metadata = context.metadata
@@ -134,10 +133,7 @@ class Aggregates:
     def admitted(self, query: Operation) -> Question:
         """Authorize a query and return its identity. Raises PermissionDenied, or an error from `find` or `Aggregated.page`."""
         _, aggregate, index = self.find(query.space, query.aggregate)
-        admitted = aggregate.admits(Principal.parse(query.principal))
-        if steps := aggregate.steps_read():
-            self._usage.charge_read(query.space, "", query.principal, steps)
-        if not admitted:
+        if not self._gates.admits(aggregate.admits, query.space, query.principal):
             raise PermissionDenied("access denied by the aggregate's gate")
         if not index:
             public = bool(query.page) and self._needs_public_feed(query, aggregate)
@@ -148,7 +144,7 @@ class Aggregates:
     def _needs_public_feed(self, query: Operation, aggregate: Aggregated) -> bool:
         """Whether the caller may not have the full feed, which reveals every key. Raises PermissionDenied if it has neither."""
         try:
-            check_may_list(self._metadata, self._programs, query.space, query.principal)
+            check_may_list(self._metadata, self._programs, self._gates, query.space, query.principal)
         except PermissionDenied:
             if not aggregate.has_public_index:
                 raise

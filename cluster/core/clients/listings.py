@@ -16,6 +16,7 @@ from dataclasses import dataclass
 import msgspec
 
 from cluster.access import Role
+from cluster.core.clients.gates import StatelessGates
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvalidRequest, PermissionDenied, Unavailable
 from cluster.ids import Principal, ShardId
@@ -61,12 +62,12 @@ class Listing:
     foreign: bool = False
 
 
-def check_may_list(metadata: MetadataCache, programs: ProgramCache, space: str, caller: str) -> None:
+def check_may_list(metadata: MetadataCache, programs: ProgramCache, gates: StatelessGates, space: str, caller: str) -> None:
     """Raise PermissionDenied unless `caller` may list all keys of a space. Also raises UnknownSpace or CodeMissing."""
     access, who = metadata.current.access, Principal.parse(caller)
     if not access.secure or access.allows(who, Role.OWNER, space):
         return
-    if not programs.get(metadata.space(space).code_hash).lists_to(who):
+    if not gates.admits(programs.get(metadata.space(space).code_hash).lists_to, space, caller):
         raise PermissionDenied(
             f"only owners and operators may list the documents of {space}; to allow others, add `listing = anyone` or a "
             f"@read.listing below the gate to its class, or have an operator run: moot access grant {caller} owner:{space}",

@@ -31,7 +31,6 @@ from cluster.core.context import CoreContext
 from cluster.documents.runtime import Aggregated, Followed
 from cluster.documents.views.indexes import spelled
 from cluster.errors import ClusterError, InvalidArguments, InvalidRequest, Overloaded, PermissionDenied, TooLarge
-from cluster.ids import Principal
 from cluster.payloads import Relayed
 from cluster.session.failures import failure_of
 from cluster.session.operations import Delta, Failure, Kind, Operation, Reply, code_name
@@ -145,6 +144,7 @@ class LiveQueries:
         self._router = context.router
         self._metadata = context.metadata
         self._time = context.cluster_time
+        self._gates = context.gates
         self._streams = streams
         self._aggregates = aggregates
         self._close = close
@@ -465,7 +465,7 @@ class LiveQueries:
     def _admits(self, live: _Live, aggregate: Aggregated, watcher: _Watcher) -> bool:
         """Return whether the gate of the code that produced the result admits a viewer. If not, end the watch."""
         if watcher.code_hash != live.code_hash:
-            if not aggregate.admits(Principal.parse(watcher.principal)):
+            if not self._gates.admits(aggregate.admits, live.question.space, watcher.principal):
                 self._refuse(watcher, failure_of(PermissionDenied("access denied by the aggregate's gate")))
                 return False
             watcher.code_hash = live.code_hash

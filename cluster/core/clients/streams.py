@@ -125,6 +125,7 @@ class Streams:
         self._replicas = context.replicas
         self._metadata = context.metadata
         self._programs = context.programs
+        self._gates = context.gates
         self._router = context.router
         self._liveness = context.liveness
         self._containment = context.containment
@@ -822,7 +823,7 @@ class Streams:
         """Route a listing to the shard that its page token points to. Listings traverse shards in hash order."""
         try:
             if operation.kind == Kind.LIST:  # AdminService authorizes exports
-                check_may_list(self._metadata, self._programs, operation.space, operation.principal)
+                check_may_list(self._metadata, self._programs, self._gates, operation.space, operation.principal)
             listing = listing_of(operation.page_token, self._router.map)
         except ClusterError as error:
             self.reply(number, Reply(operation.id, 0, 0, b"", failure_for_clients(error)))

@@ -22,6 +22,7 @@ from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document, excludes, marks_of
 from cluster.documents.declaration.policies import RESOLVING_SEMANTICS, resolve_policy
 from cluster.documents.declaration.stateless_gate import StatelessGate
+from cluster.documents.runtime import Verdict
 from cluster.documents.state import StateType
 from cluster.documents.state.fields import check_option
 from cluster.documents.state.lists import ListType
@@ -204,13 +205,9 @@ class AggregateDeclaration:
     outlets: frozenset[object]
     document: type[Document]
 
-    def admits(self, who: Principal) -> bool:
+    def admits(self, who: Principal) -> Verdict:
         """See runtime.Aggregated."""
-        return not excludes(self.document, who) and self.gate.admits(who)
-
-    def steps_read(self) -> int:
-        """See runtime.Aggregated."""
-        return self.gate.steps_read()
+        return Verdict(False) if excludes(self.document, who) else self.gate.admits(who)
 
     def given(self, shown: bytes | None) -> bytes | None:
         """See runtime.Aggregated."""
@@ -310,7 +307,7 @@ def read_aggregates(
             except ValueError as error:
                 refuse((each, measured), "aggregate", f"{name}.{measured}: {error}", "name a suitable field of the export")
         if gate is not None and export is not None:
-            asked, show = StatelessGate(gate, each(), semantics), partial(public_part, export.type, viewing=True)
+            asked, show = StatelessGate("gate", gate, each(), semantics), partial(public_part, export.type, viewing=True)
             outlets = _outlets(declared.values(), asked, listing)
             found[name] = AggregateDeclaration(name, export.name, asked, kinds, measures, indexes, show, outlets, cls)
     if len(found) > AGGREGATES_MAX:

@@ -407,7 +407,7 @@ class _ClassReader:
             listing = self._resolved(function, None, "listing")
             if self._is_second("listing", listing):
                 self._refuse(function, "gate", "there are two listing policies", "keep one")
-            declaration.listing = StatelessGate(listing, object.__new__(self._cls), declaration.semantics)
+            declaration.listing = StatelessGate("listing", listing, object.__new__(self._cls), declaration.semantics)
             self._viewer(function)
         elif mark.kind == "gate":
             declaration.gate = self._resolved(function, None, "gate")

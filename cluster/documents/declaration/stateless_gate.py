@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
 from cluster.documents.declaration.document import anyone
-from cluster.documents.meter import METER, Exhausted, Fault
+from cluster.documents.execution.author_errors import budget_error, check_no_fault, read_error_id, traceback_of, verdict_of
+from cluster.documents.meter import METER, Exhausted
 from cluster.documents.quarantine import ALL_DOCUMENTS, QUARANTINE, ReadAborted
 from cluster.documents.runaways import FAULTS, halt_for
+from cluster.documents.runtime import CodeFailure, Settings, Verdict
+from cluster.empty import NO_ENTRIES
+from cluster.errors import shortened
 from cluster.ids import Principal
 
 GATE_STEPS_MAX: Final = 10_000
@@ -19,56 +23,61 @@ GATE_DEPTH_MAX: Final = 64
 class StatelessGate:
     """An access policy that depends only on the principal, not on any document's state.
 
+    kind: `gate` or `listing`.
     function: the policy, which takes (self, who).
     owner: the object passed as `self`.
     semantics: the bundle format of the policy's code (see meter.py).
+    files: maps the file names in tracebacks to paths in the bundle. The program sets it.
     """
 
-    __slots__ = ("_function", "_owner", "_semantics", "_steps")
+    __slots__ = ("_function", "_owner", "_semantics", "_what", "files")
 
-    def __init__(self, function: Callable[..., bool], owner: object, semantics: int) -> None:
+    def __init__(self, kind: str, function: Callable[..., bool], owner: object, semantics: int) -> None:
+        self._what = f"{kind} {type(owner).__name__}"
         self._function = function
         self._owner = owner
         self._semantics = semantics
-        self._steps = 0
+        self.files: Mapping[str, str] = NO_ENTRIES
 
     @property
     def is_open(self) -> bool:
         """Whether the policy is `anyone`."""
         return self._function is anyone
 
-    def admits(self, who: Principal) -> bool:
-        """Whether a principal passes the gate.
-
-        A gate that fails denies access. Raises ApplyHalted for a fault in the runtime.
-        """
+    def admits(self, who: Principal) -> Verdict:
+        """Whether a principal passes the gate. Raises ApplyHalted for a fault in the runtime."""
         if self.is_open:
-            return True
-        owner = type(self._owner)
+            return Verdict(True)
         try:
-            return QUARANTINE.run((owner.__module__, ALL_DOCUMENTS, f"gate {owner.__name__}"), partial(self._run, who))
-        except ReadAborted:
-            return False
+            return QUARANTINE.run((type(self._owner).__module__, ALL_DOCUMENTS, self._what), partial(self._run, who))
+        except ReadAborted as aborted:
+            return self._failed(aborted.told, 0)
 
-    def _run(self, who: Principal) -> bool:
+    def _run(self, who: Principal) -> Verdict:
         """Evaluate the policy under a budget. Raises Runaway or another ApplyHalted."""
         try:  # the guard may raise anywhere between `begin` and `end`
             METER.begin(GATE_STEPS_MAX, GATE_DEPTH_MAX, self._semantics)
+            admitted = False
             try:
-                admitted = self._function(self._owner, who) is True and not METER.limit and METER.refusal is None
+                admitted = verdict_of(self._function(self._owner, who))
+                failed: BaseException | None = METER.refusal or (Exhausted(METER.limit) if METER.limit else None)
             except FAULTS:
                 raise
-            except (Exception, Exhausted):
-                admitted = False
-            self._steps += METER.end()
-            if METER.fault is not None:
-                raise Fault(str(METER.fault))
+            except (Exception, Exhausted) as error:
+                failed = error
+            text = "" if failed is None else self._describe(failed)
+            steps = METER.end()
+            check_no_fault()
         except FAULTS as error:
-            self._steps += METER.end()
+            METER.end()
             raise halt_for(error, "a gate") from error
-        return admitted
+        return Verdict(admitted, steps) if failed is None else self._failed(text, steps)
 
-    def steps_read(self) -> int:
-        """Return the steps used since the last call."""
-        steps, self._steps = self._steps, 0
-        return steps
+    def _describe(self, error: BaseException) -> str:
+        """Format an error. This may run author code, so call it while metering."""
+        if isinstance(error, Exhausted):
+            return budget_error(error, self.files, Settings(steps_max=GATE_STEPS_MAX, call_depth_max=GATE_DEPTH_MAX))
+        return shortened(traceback_of(error, self.files, self._function))
+
+    def _failed(self, text: str, steps: int) -> Verdict:
+        return Verdict(False, steps, CodeFailure(self._what, read_error_id(type(self._owner).__module__, self._what), text))

@@ -72,6 +72,18 @@ def check_no_fault() -> None:
         raise Fault(str(METER.fault)) from METER.fault
 
 
+def verdict_of(said: object) -> bool:
+    """Validate the result of a gate or policy. Raises TypeError unless it is True or False, so other values deny access."""
+    if said is not True and said is not False:
+        raise TypeError(f"a policy must return True or False, not {type(said).__name__}")
+    return said
+
+
+def read_error_id(owner: str, what: str) -> str:
+    """Return the error ID of a read-only member, such as `view best`, of a document or of a program."""
+    return hashlib.blake2b(f"{owner}\0{what}".encode(), person=b"moot.view", digest_size=8).hexdigest()
+
+
 def error_id_of(invocation: Invocation) -> str:
     """Return the ID that identifies a failed command to clients and operators. It is the same on every replica."""
     return error_id_at(invocation.seed, invocation.index)

@@ -29,6 +29,7 @@ from cluster.documents.execution.author_errors import (
     error_id_of,
     refusal_body,
     traceback_of,
+    verdict_of,
 )
 from cluster.documents.execution.blobs import DocumentBlobs, unknown_blob
 from cluster.documents.handlers import events
@@ -69,17 +70,17 @@ from cluster.documents.runtime import (
     SENT_CHANNEL,
     UPGRADE_CHANNEL,
     Code,
+    CodeFailure,
     Invocation,
     ItemId,
     Outcome,
-    ReadFailure,
     Settings,
 )
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import Changes, Journal, Refused, StaleEdit, StateRoot
 from cluster.documents.state.node import check_stored
 from cluster.documents.state.places import settle
-from cluster.documents.views.evaluator import Evaluator, verdict_of
+from cluster.documents.views.evaluator import Evaluator
 from cluster.documents.views.exports import exported, shown
 from cluster.documents.views.projection import DocumentProjection
 from cluster.empty import NO_ENTRIES
@@ -965,12 +966,9 @@ class DocumentInstance:
         """See runtime.Instance."""
         return DocumentProjection(self._evaluator, who, self._evaluator.arguments(arguments))
 
-    def read_failures(self) -> list[ReadFailure]:
+    def read_failures(self) -> list[CodeFailure]:
         """See runtime.Instance."""
-        failures = self._evaluator.failures
-        if failures:
-            self._evaluator.failures = []
-        return failures
+        return self._evaluator.take_failures()
 
     def steps_read(self) -> int:
         """See runtime.Instance."""

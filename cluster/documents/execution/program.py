@@ -40,6 +40,7 @@ from cluster.documents.runtime import (
     Outcome,
     Program,
     Settings,
+    Verdict,
 )
 from cluster.documents.source import parsed
 from cluster.documents.state.blob import naming_uploads
@@ -71,6 +72,9 @@ class DocumentProgram:
         files: Mapping[str, str],
     ) -> None:
         self.files = files
+        for gate in (declaration.listing, *(aggregate.gate for aggregate in declaration.aggregates.values())):
+            if gate is not None:
+                gate.files = files
         self.places = places
         self._code_hash = code_hash
         self._settings = settings
@@ -135,10 +139,10 @@ class DocumentProgram:
         """See runtime.Program."""
         return public_file(self.declaration.routes, self._settings, payload)
 
-    def lists_to(self, who: Principal) -> bool:
+    def lists_to(self, who: Principal) -> Verdict:
         """See runtime.Program."""
         listing = self.declaration.listing
-        return listing is not None and not excludes(self.declaration.cls, who) and listing.admits(who)
+        return Verdict(False) if listing is None or excludes(self.declaration.cls, who) else listing.admits(who)
 
     def check(self, channel: str, payload: bytes, steps_max: int = 0) -> bytes:
         """See runtime.Program. Raises TooLarge if converting the values costs more than `steps_max` (0 for no limit)."""

@@ -49,10 +49,7 @@ def respond(evaluator: Evaluator, routes: Routes, settings: Settings, who: Princ
     route = routes.route_of(request)
     if route.allow is not None and not evaluator.allows(route.allow, who):
         raise PermissionDenied(NOT_ALLOWED, by="allow")
-    answer = _run(evaluator, route, settings, who, request)
-    if len(answer) > settings.answer_bytes_max:
-        raise BudgetExceeded.of("answer")
-    return answer
+    return _run(evaluator, route, settings, who, request)
 
 
 def public_file(routes: Routes, settings: Settings, payload: bytes) -> bytes:
@@ -88,7 +85,11 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
             made = answer()
         except Refused as refusal:
             return refused(refusal)
-        return made if METER.refusal is None else refused(METER.refusal)
+        if METER.refusal is not None:
+            return refused(METER.refusal)
+        if len(made) > settings.answer_bytes_max:
+            METER.exhaust("answer")
+        return made
 
     what = f"http {route.method} {route.path}"
     made, _, error = evaluator.attempt(what, make)
@@ -97,9 +98,9 @@ def _run(evaluator: Evaluator, route: Route, settings: Settings, who: Principal,
     if error is None:
         assert isinstance(made, bytes)
         return made
+    error_id = evaluator.record_failure(what, error, function=route.function)
     if isinstance(error, Exhausted):
         raise BudgetExceeded.of(error.limit)
-    error_id = evaluator.record_failure(what, error, function=route.function)
     if isinstance(error, ReadAborted):
         raise BudgetExceeded(f"the handler exceeded the node's limit ({error.limit})", limit=error.limit, error_id=error_id)
     raise HandlerFailed("the document's code failed", error_id=error_id)

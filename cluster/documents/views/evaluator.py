@@ -5,7 +5,7 @@ sound because document code is deterministic: while those fields are unchanged, 
 result. A view function that does not take `who` is computed once for all viewers.
 
 A view function that fails or exceeds its budget is absent from the view. Its entry in `-errors` is an id derived from the
-document and the function's name. The traceback is kept in `failures` for operators.
+document and the function's name. The traceback is kept for operators (`take_failures`).
 
 A read is aborted when the node's guard interrupts it, or when the record policies of a field exhaust their total budget
 (`budget.py`). It then fails in the same way, but the result is never cached (`cluster.documents.quarantine`).
@@ -16,7 +16,6 @@ policy that fails denies access. No read can change the state or the outcome of 
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -24,11 +23,11 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document, anyone
 from cluster.documents.declaration.policies import resolve_policy
-from cluster.documents.execution.author_errors import budget_error, check_no_fault, traceback_of
+from cluster.documents.execution.author_errors import budget_error, check_no_fault, read_error_id, traceback_of, verdict_of
 from cluster.documents.meter import METER, Exhausted
 from cluster.documents.quarantine import QUARANTINE, ReadAborted
 from cluster.documents.runaways import FAULTS, halt_for
-from cluster.documents.runtime import ReadFailure, Settings
+from cluster.documents.runtime import CodeFailure, Settings
 from cluster.documents.state import Changes, Journal, Record, StateRoot, encode
 from cluster.documents.state.node import hand_out
 from cluster.documents.views.arguments import Arguments, check_arguments
@@ -39,6 +38,7 @@ from cluster.documents.views.parts import AbortedPart, Part, Patch, Reads, Sourc
 from cluster.documents.views.record_redaction import Policy, Redactor, deny_all
 from cluster.documents.views.seen_rows import Rows, SeenRows, Viewers
 from cluster.documents.views.tables import TableSource
+from cluster.empty import NO_ENTRIES
 from cluster.errors import shortened
 from cluster.ids import Principal
 from cluster.payloads import Redacted
@@ -51,7 +51,7 @@ POLICY_RESULTS_MAX: Final = 65_536
 SHARED_VIEWS_MAX: Final = 256
 """The maximum number of cached shared views per document. Each set of arguments counts separately."""
 FAILURES_MAX: Final = 64
-"""The maximum number of failures queued for `read_failures`."""
+"""The maximum number of failures queued for `take_failures`."""
 ERRORS_MEMBER: Final = "-errors"
 """The member of a view that lists the failed view functions. It is not a valid field name."""
 
@@ -84,7 +84,6 @@ class Evaluator:
     policies: if `per_viewer` is false, the policies whose results partition viewers into groups that see the same data.
     revision: incremented on every state change.
     rights_revision: incremented when the result of a gate or policy may have changed.
-    failures: failed reads to report to operators, oldest first.
     steps: the steps used since the caller last reset this counter.
     aborts: incremented whenever a read is aborted.
     """
@@ -92,6 +91,7 @@ class Evaluator:
     __slots__ = (
         "_budget",
         "_declaration",
+        "_failures",
         "_files",
         "_identity",
         "_interval",
@@ -106,12 +106,12 @@ class Evaluator:
         "_settings",
         "_shared",
         "_sources",
+        "_unformatted",
         "_viewers",
         "_written_at",
         "aborts",
         "computed",
         "document",
-        "failures",
         "per_viewer",
         "policies",
         "revision",
@@ -147,7 +147,9 @@ class Evaluator:
         self.computed = bool(self._sources)
         self.per_viewer = any(source.per_viewer for source in self._sources)
         self.policies = declaration.class_policies
-        self.failures: list[ReadFailure] = []
+        self._failures: list[CodeFailure] = []
+        self._unformatted: dict[Policy, Exception] = NO_ENTRIES
+        """The errors of policies that ran inside other document code."""
         self.steps = 0
         self.aborts = 0
         self._member = ""
@@ -446,19 +448,21 @@ class Evaluator:
 
         return redactor.redact(value, allows)
 
-    @staticmethod
-    def redact_result(redactor: Redactor, value: Any, who: Principal | None) -> Any:
+    def redact_result(self, redactor: Redactor, value: Any, who: Principal | None) -> Any:
         """Redact a value that document code returned, charging the policies to that code's budget.
 
-        If `who` is None, every policy denies access.
+        If `who` is None, every policy denies access. So does a policy that fails.
         """
 
         def allows(policy: Policy, record: Record) -> bool:
             try:
-                return policy(record, who) is True
+                return verdict_of(policy(record, who))
             except (MemoryError, RecursionError, SystemError):
                 raise
-            except Exception:
+            except Exception as error:
+                # Formatting it now could run document code, which would change the steps of a command.
+                self._unformatted = self._unformatted or {}
+                self._unformatted.setdefault(policy, error)
                 return False
 
         return redactor.redact(value, deny_all if who is None else allows)
@@ -565,12 +569,20 @@ class Evaluator:
             text = self._traceback(what, error, function)
         return self._report(what, text)
 
+    def take_failures(self) -> list[CodeFailure]:
+        """Return the failures since the last call, oldest first."""
+        if self._unformatted:
+            unformatted, self._unformatted = self._unformatted, NO_ENTRIES
+            for policy, error in unformatted.items():
+                self.record_failure(_named("policy", policy), error, function=policy)
+        failures, self._failures = self._failures, []
+        return failures
+
     def _report(self, what: str, text: str) -> str:
-        name = f"{self._identity}\0{what}".encode()
-        error_id = hashlib.blake2b(name, person=b"moot.view", digest_size=8).hexdigest()
-        if self._last_texts.get(what) != text and len(self.failures) < FAILURES_MAX:
+        error_id = read_error_id(self._identity, what)
+        if self._last_texts.get(what) != text and len(self._failures) < FAILURES_MAX:
             self._last_texts[what] = text
-            self.failures.append(ReadFailure(what, error_id, text))
+            self._failures.append(CodeFailure(what, error_id, text))
         return error_id
 
     def _traceback(self, what: str, error: BaseException, function: Callable[..., Any] | None) -> str:
@@ -580,13 +592,6 @@ class Evaluator:
         except ReadAborted as aborted:
             return aborted.told
         return shortened(text or type(error).__name__)
-
-
-def verdict_of(said: object) -> bool:
-    """Validate the result of a gate or policy. Raises TypeError unless it is True or False, so other values deny access."""
-    if said is not True and said is not False:
-        raise TypeError(f"a policy must return True or False, not {type(said).__name__}")
-    return said
 
 
 def _named(kind: str, policy: Policy | None) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Reversible
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
@@ -27,7 +27,7 @@ from cluster.node.peer_packets import PeerPackets
 from cluster.node.safety_copies import SafetyCopies
 from cluster.node.system_document import Ask, SystemDocumentClient
 from cluster.session.operations import Operation, Reply
-from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.replica import ShardReplica
 from cluster.shardmap.map import Shard, ShardMap
 from cluster.storage.engine import Engine
@@ -149,7 +149,7 @@ class AdminContext:
     ask: Ask
     ask_node: AskNode
     leaders: LeaderCalls
-    handler_failures: Sequence[HandlerFailure]
+    handler_failures: Reversible[HandlerFailure]
     ask_batch: Callable[[list[Operation], float], Awaitable[list[Reply]]] = no_replies
     peer_refusals: Callable[[], Mapping[NodeId, str]] = dict
     versions: Callable[[], Mapping[NodeId, int]] = dict

@@ -12,7 +12,7 @@ from typing import Final
 import cluster
 from cluster.logs import remembered
 from cluster.node.admin.context import AdminContext, Row
-from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.model.failures import HandlerFailure
 
 PLACE: Final = re.compile(r'^  (?:File ")?([^ "\n][^",\n]*)"?, line (\d+)', re.MULTILINE)
 ERROR: Final = re.compile(r"^([A-Za-z_][\w.]*)(?=[:,]|$)", re.MULTILINE)

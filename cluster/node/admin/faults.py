@@ -15,10 +15,10 @@ from cluster.node.admin.node_calls import call_node
 from cluster.node.admin.runaways import frozen_documents, isolate_parked, parked_rows
 from cluster.node.admin.status import lagging_replicas
 from cluster.raft.configuration import voters_of
-from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.halted import halted_document, members_since
 from cluster.shard.messages.divergence import Divergence
 from cluster.shard.model.entries import RULES
+from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.parking import PURGE_WAITS, SPLIT_WAITS
 from cluster.shard.replica import ShardReplica
 from cluster.shard.system.program import OPERATOR, REASON_CHARACTERS_MAX, REQUIRE_CHANNEL

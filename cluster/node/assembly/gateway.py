@@ -35,6 +35,7 @@ from cluster.node.membership.membership import NodeStatus
 from cluster.node.node_metrics import NodeMetrics, Sources
 from cluster.node.open_files import OpenFiles
 from cluster.node.public_pages import PublicPages
+from cluster.node.router.failures import serve_failures
 from cluster.session.operations import Operation, Reply
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.system.program import OPERATOR
@@ -198,6 +199,7 @@ def build_gateway(
         delayed_links=network.delayed_links,
     )
     backend = NodeBackend(loop, AdminService(context), times, ready, services.tracing)
+    serve_failures(context.leaders, loop.core.metadata, core.handler_failures.note)
     if security is not None:
         from cluster.node.router.issuers import serve_refreshes
 

@@ -7,6 +7,7 @@
 | `introductions.py` | the requests with which a router finds the cluster and attaches to a member |
 | `attachments.py` | keeps the router attached to every member |
 | `admin.py` | refers admin calls to the members |
+| `failures.py` | reports failures of author code to a member |
 | `security.py` | the TLS state and token verification of a router in a secure cluster |
 | `issuers.py` | asks a member to refresh the keys of an OpenID Connect issuer |
 

@@ -17,6 +17,7 @@ from cluster.node.loop import monotonic_ms
 from cluster.node.membership.bootstrap import JoinAnswer
 from cluster.node.stuck_reads import log_interrupted
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.failures import OnFailure
 from cluster.storage.engine import Engine
 
 
@@ -45,7 +46,9 @@ class NoCrashRecord:
         log_interrupted(read, runaway, pause_ms)
 
 
-def build_core(config: NodeConfig, node: NodeId, found: JoinAnswer, engine: Engine, loader: Loader) -> NodeCore:
+def build_core(
+    config: NodeConfig, node: NodeId, found: JoinAnswer, engine: Engine, loader: Loader, on_failure: OnFailure
+) -> NodeCore:
     """Build the core on an empty engine, from the metadata that a member has sent."""
     node_metadata.begin_joined(engine, os.urandom(node_metadata.STORE_BYTES), found.encoded)
     core = open_core(
@@ -58,7 +61,7 @@ def build_core(config: NodeConfig, node: NodeId, found: JoinAnswer, engine: Engi
             replication_factor=config.replication_factor,
             loader=loader,
             marker=NoCrashRecord(),
-            on_failure=lambda failure: None,
+            on_failure=on_failure,
             clock=monotonic_ms,
             entropy=os.urandom,
             random=random.Random(),

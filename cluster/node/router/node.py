@@ -44,6 +44,7 @@ from cluster.node.resource_usage import measure
 from cluster.node.router.admin import AdminReferral
 from cluster.node.router.attachments import Attachments, members_of
 from cluster.node.router.core import NoCrashRecord, build_core
+from cluster.node.router.failures import FailureRelay
 from cluster.node.router.introductions import Introductions
 from cluster.node.stall_heartbeats import StallHeartbeater
 from cluster.python_support import require_supported_python
@@ -87,7 +88,8 @@ class RouterNode:
         introductions = Introductions(self.config, self.node, None if keys is None else keys.peers.dialling)
         found = await self._find(introductions)
         engine, loader = MemoryEngine(), AnalysedLoader(BundleLoader())
-        self.core = build_core(self.config, self.node, found, engine, loader)
+        failures = FailureRelay()
+        self.core = build_core(self.config, self.node, found, engine, loader, failures.note)
         if keys is not None:
             self._security = introductions.security = self._build_security(keys, found)
         transport = await self._start_network(engine, introductions)
@@ -99,6 +101,7 @@ class RouterNode:
                 self._shutdown.push_async_callback(server.stop)
                 await server.start()
         self._spawn(self._find_while_isolated(introductions))
+        self._spawn(failures.run(partial(run_operation, self.loop)))
         gc.disable()  # the loop schedules collections
         gc.freeze()
         _log.info(

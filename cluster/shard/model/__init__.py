@@ -21,6 +21,7 @@ recent_work      which documents and clients have recently used this node's time
 fair_shares      decaying CPU usage per space and principal
 message_chains   detects documents that message each other without end
 traces           the traces that pass through a node
+failures         how failures of document code are recorded
 read_observer    how reads report failures in document code
 cluster_metadata the replicated state of the system shard
 metadata_cache   a node's local copy of the cluster metadata

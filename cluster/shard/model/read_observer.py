@@ -15,7 +15,7 @@ class ReadObserver(Protocol):
     """
 
     def report_read_failures(self, live: LiveDocument, who: Principal | None) -> None:
-        """Report what failed while the document was read for `who`, or while its exports were computed if `who` is None."""
+        """Charge for a read and record its failures (see `failures.settle_reads`)."""
         ...
 
 

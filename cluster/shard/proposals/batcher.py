@@ -21,7 +21,7 @@ from msgspec import Struct
 
 from cluster.documents.canonical_json import SMALL_BYTES
 from cluster.documents.execution.blobs import files_of
-from cluster.documents.runtime import ADDED_CHANNEL, Code
+from cluster.documents.runtime import ADDED_CHANNEL, Code, CodeFailure
 from cluster.documents.state.blob import uploads_in
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
@@ -49,7 +49,6 @@ from cluster.session.operations import Cause, Failure, Kind, Operation, Reply
 from cluster.session.table import Answer, Verdict
 from cluster.shard.apply import forks, imports
 from cluster.shard.apply.answers import DENIED_BY, Origin, of_stranger, reply_to_verdict
-from cluster.shard.apply.applier import HandlerFailure
 from cluster.shard.apply.drafts import NO_PARAMETERS, check_handler
 from cluster.shard.apply.kinds import ASKED, KINDS, Trait, kinds_with
 from cluster.shard.apply.runner import PRINCIPALS_KEPT_MAX
@@ -70,6 +69,7 @@ from cluster.shard.model.entries import (
     encode_entry,
     is_document,
 )
+from cluster.shard.model.failures import HandlerFailure, record_failure, settle_reads
 from cluster.shard.model.floors import Floor
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.program_cache import ProgramCache
@@ -183,7 +183,7 @@ class BatcherDependencies:
     All replicas of a node share one instance to save memory: each replica stores one reference instead of one per dependency.
 
     entropy: returns n random bytes from the operating system, or from a seeded stream in simulation.
-    on_failure: receives unexpected exceptions from the author's validation code.
+    on_failure: receives the failures of gates, and unexpected exceptions from validation.
     clock: returns monotonic milliseconds.
     """
 
@@ -422,7 +422,9 @@ class Batcher:
         """
         error_id, document = self._shared.entropy(8).hex(), DocumentId(operation.space, operation.key)
         told = "".join(traceback.format_exception(error))
-        self._shared.on_failure(HandlerFailure(error_id, document, 0, 0, operation.channel, operation.principal, now_ms, told))
+        record_failure(
+            self._shared.on_failure, CodeFailure(operation.channel, error_id, told), document, operation.principal, now_ms
+        )
         failure = Failure(ClusterError.reason, f"internal error {error_id}", False, "unknown", 0, {"error_id": error_id})
         return Reply(operation.id, failure=failure)
 
@@ -618,11 +620,7 @@ class Batcher:
         who = Principal.parse(operation.principal)
         if live.instance.admits(who, channel) or self._ran(operation):
             return
-        if steps := live.instance.steps_read():
-            self._shared.usage.charge_read(operation.space, operation.key, operation.principal, steps)
-        for failure in live.instance.read_failures():
-            place = (live.id, live.epoch, live.index, failure.what, operation.principal, self._now_ms)
-            self._shared.on_failure(HandlerFailure(failure.error_id, *place, failure.error))
+        settle_reads(self._shared.on_failure, self._shared.usage, live, who, self._now_ms)
         if live.instance.admits(who):
             raise PermissionDenied(DENIED_BY["allow"], by="allow")
         raise PermissionDenied(DENIED_BY[""])
@@ -655,7 +653,9 @@ class Batcher:
             return error
         if live.instance is None:
             return DocumentDeleted(f"{live.id} was deleted")
-        return of_stranger(live, Principal.parse(operation.principal)) or error
+        denied = of_stranger(live, Principal.parse(operation.principal))
+        settle_reads(self._shared.on_failure, self._shared.usage, live, None, self._now_ms)  # a rejection is free
+        return denied or error
 
     def _ran(self, operation: Operation) -> bool:
         """Return whether the document has already run this operation, in which case the original response must be returned."""

@@ -238,6 +238,7 @@ class Reader:
             here = live.position if live is not None else Position(0, 0)
             fits = wanted <= here and (not wanted.epoch or wanted.epoch == here.epoch)
             if not fits and live is not None and (refused := of_stranger(live, Principal.parse(operation.principal))):
+                self._observer.report_read_failures(live, Principal.parse(operation.principal))
                 raise refused  # do not reveal the position to an unauthorized client
             if wanted > here:  # checked first: a lagging replica knows neither whether the document exists nor its epoch
                 raise Unavailable(

@@ -26,6 +26,7 @@ from cluster.documents.runtime import (
     CONSTRUCT_CHANNEL,
     Aggregated,
     Code,
+    CodeFailure,
     Instance,
     Invocation,
     Limits,
@@ -33,8 +34,8 @@ from cluster.documents.runtime import (
     Outcome,
     Program,
     Projection,
-    ReadFailure,
     Settings,
+    Verdict,
 )
 from cluster.documents.views.answers import AnswerRedactor
 from cluster.empty import NO_ENTRIES
@@ -211,9 +212,9 @@ class SystemProgram:
         """Raise UnknownRoute, because the system document serves no pages."""
         raise UnknownRoute
 
-    def lists_to(self, who: Principal) -> bool:
-        """Return False, because only operators may list the system space."""
-        return False
+    def lists_to(self, who: Principal) -> Verdict:
+        """Deny everyone, because only operators may list the system space."""
+        return Verdict(False)
 
     def schema(self) -> dict[str, Any]:
         return {"channels": sorted(_CHANNELS)}
@@ -560,7 +561,7 @@ class SystemInstance(Instance):
     def projection(self, who: Principal, arguments: bytes = b"") -> Projection:
         return _Whole(self, who)
 
-    def read_failures(self) -> list[ReadFailure]:
+    def read_failures(self) -> list[CodeFailure]:
         return []
 
     def steps_read(self) -> int:

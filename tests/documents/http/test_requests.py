@@ -322,7 +322,7 @@ def test_endings_of_handlers_are_those_of_messages() -> None:
             site.read(path)
         assert ended.value.details == {"limit": limit}
     assert site.instance.dump() == before
-    assert site.instance.read_failures() == [], "a refusal and a limit are no bugs"
+    assert [each.what for each in site.instance.read_failures()] == ["http GET /large", "http GET /deep"], "not the refusal"
 
 
 def test_a_refusal_whose_text_fails_is_a_failure_of_the_handler() -> None:

@@ -444,4 +444,4 @@ class Odd(Exception):
     document = stage(HIDDEN_IN.format("    raise Odd") + odd)
     monkeypatch.setattr(Text, "__init__", run_out)
     assert "shown" not in document.view()
-    assert "memory limit" in document.instance._evaluator.failures[0].error
+    assert "memory limit" in document.instance.read_failures()[0].error

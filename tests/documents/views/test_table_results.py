@@ -68,7 +68,7 @@ def test_a_list_of_rows_is_told_which_type_it_has(stage: Callable[..., Any]) -> 
     assert jobs.view()["again"] == {}
     jobs.answer("add", number=7)
     assert "again" not in jobs.view()
-    assert "declare list[Job]" in jobs.instance._evaluator.failures[0].error
+    assert "declare list[Job]" in jobs.instance.read_failures()[0].error
 
 
 def test_code_of_format_2_still_deploys() -> None:

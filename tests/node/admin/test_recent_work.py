@@ -16,7 +16,7 @@ from cluster.node.admin.recent_work import recent_work
 from cluster.node.call_times import CallTimes
 from cluster.node.loop import monotonic_ms
 from cluster.node.peer_packets import PeerPackets
-from cluster.shard.apply.applier import HandlerFailure
+from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.message_chains import LoopingDocument
 from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.proposals.asks import Progress

@@ -43,8 +43,10 @@ function alike(errors) {
 function showError([error, ...earlier]) {
   const what = `${error.channel.replace(/^-/, "") || "create"} by ${error.sender}`;
   const again = earlier.length ? `, and ${plural(earlier.length, "earlier occurrence")}` : "";
+  const hasKey = error.document.indexOf("/") < error.document.length - 1; // the gate of an aggregate belongs to no document
+  const place = hasKey ? [make("a", { href: addressOf(error.document) }, error.document), ` at ${error.position}, `] : [];
   return make("details", { className: "failure" },
     make("summary", {}, make("strong", {}, lastLine(error)), make("span", { className: "quiet" }, ` ${what}, ${moment(error.time_ms)}${again}`)),
-    make("p", {}, make("a", { href: addressOf(error.document) }, error.document), ` at ${error.position}, error id ${error.error_id}`),
+    make("p", {}, ...place, `error id ${error.error_id}`),
     make("pre", { tabIndex: 0, "aria-label": "Traceback" }, error.traceback));
 }

@@ -1,0 +1,32 @@
+"""Accounting for the gates that the client's node runs without a document: those of aggregates and of listings."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from cluster.documents.runtime import Verdict
+from cluster.ids import DocumentId, Principal
+from cluster.shard.model.failures import OnFailure, record_failure
+from cluster.shard.model.usage import Usage
+
+
+@dataclass(frozen=True, slots=True)
+class StatelessGates:
+    """Runs the stateless gates of spaces, charges their steps and records their failures.
+
+    time_ms: returns the cluster time.
+    """
+
+    usage: Usage
+    on_failure: OnFailure
+    time_ms: Callable[[], int]
+
+    def admits(self, gate: Callable[[Principal], Verdict], space: str, caller: str) -> bool:
+        """Whether a gate of `space` admits `caller`."""
+        verdict = gate(Principal.parse(caller))
+        if verdict.steps:
+            self.usage.charge_read(space, "", caller, verdict.steps)
+        if verdict.failure is not None:
+            record_failure(self.on_failure, verdict.failure, DocumentId(space, ""), caller, self.time_ms())
+        return verdict.admitted
