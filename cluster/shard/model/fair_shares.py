@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from cluster.empty import NO_ITEMS
+from cluster.shard.model.backoff import Backoffs
 from cluster.shard.model.document import LiveDocument, Ran
 from cluster.shard.model.usage import MESSAGE_STEPS, by_principal
 
@@ -94,10 +95,11 @@ class FairShareAccounting:
     ran: the commands that the current entry executed, grouped by document. Set only if this node leads the entry's shard.
     """
 
-    __slots__ = ("_dear", "_quick_ms", "_spaces", "_tidy_at", "began_ms", "clock", "ran")
+    __slots__ = ("_dear", "_quick_ms", "_spaces", "_tidy_at", "backoffs", "began_ms", "clock", "ran")
 
     def __init__(self, clock: Callable[[], float] = float) -> None:
         self.clock = clock
+        self.backoffs = Backoffs()
         self.began_ms = 0.0
         self.ran: list[tuple[LiveDocument, Ran]] = NO_ITEMS
         self._dear = Account()
