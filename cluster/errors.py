@@ -225,6 +225,8 @@ class TooLarge(RejectedError):
     """A size limit was exceeded.
 
     limit: the limit that was exceeded.
+    member: for a view, its largest field or view method.
+    error_id: for a view, the ID under which `moot space errors` lists the failure.
     """
 
 

@@ -9,8 +9,11 @@ from typing import NamedTuple
 
 import msgspec
 
+from cluster.core.lanes import FRAME_BYTES_MAX
 from cluster.core.liveness import LivenessMessage
-from cluster.errors import InvalidRequest
+from cluster.errors import InvalidRequest, TooLarge
+from cluster.session.failures import failure_of
+from cluster.session.operations import Delta, Reply
 from cluster.shard.messages.ready import AnswerItem, BulkLaneItem, ForwardItem, RaftLaneItem
 from cluster.shard.model.decoders import of_msgpack
 
@@ -49,12 +52,24 @@ def pack_raft(items: list[RaftLaneItem]) -> list[bytes]:
     if len(items) > 1:
         middle = len(items) // 2
         return pack_raft(items[:middle]) + pack_raft(items[middle:])
-    halves = _halves(items[0])
-    return [frame] if halves is None else pack_raft([halves[0]]) + pack_raft([halves[1]])
+    if (halves := _halves(items[0])) is not None:
+        return pack_raft([halves[0]]) + pack_raft([halves[1]])
+    if len(frame) > FRAME_BYTES_MAX and isinstance(items[0], AnswerItem):
+        return [_encoder.encode([_too_large(items[0], len(frame))])]
+    return [frame]
+
+
+def _too_large(item: AnswerItem, size: int) -> AnswerItem:
+    """Replace a response that fits no frame with a final error. A dropped frame would be requested again without end."""
+    message = f"the response has {size} bytes, but nodes exchange at most {FRAME_BYTES_MAX}; request less data"
+    failure = failure_of(TooLarge(message, limit="answer_bytes_max"))
+    # Release 0.4 ignores the failure in a watch group's delta. The unknown start position makes it reopen the watches.
+    deltas = [Delta(delta.watch, 0, -1, delta.epoch, delta.index, failure=failure) for delta in item.deltas]
+    return AnswerItem(item.stream, deltas, [Reply(reply.id, failure=failure) for reply in item.replies])
 
 
 def _halves(item: RaftLaneItem) -> tuple[RaftLaneItem, RaftLaneItem] | None:
-    """Split an item into two ordered halves. Returns None for an indivisible item, whose size is bounded elsewhere."""
+    """Split an item into two ordered halves. Returns None for an indivisible item."""
     if isinstance(item, ForwardItem) and len(item.operations) > 1:
         middle = len(item.operations) // 2
         return (

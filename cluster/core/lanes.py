@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import enum
+from typing import Final
+
+FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
+"""The maximum frame size. A header with a larger length closes the connection before any memory is allocated."""
 
 
 class Lane(enum.IntEnum):

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from cluster.documents.state import StateType
     from cluster.documents.views.indexes import Reach
 
+VIEW_BYTES_MAX = 64 * 1024 * 1024 - 1024
+"""The maximum size of one viewer's view as JSON: what a frame between nodes or to a client carries, less its envelope."""
 READ_BYTES_MAX = 1024 * 1024
 """Maximum size of a field that JavaScript code reads in one call. The decoded objects must fit in the interpreter's memory."""
 ASKS_MAX_BEFORE_3 = 256
@@ -852,7 +854,7 @@ class Instance(Protocol):
         return False
 
     def view(self, who: Principal, arguments: bytes = b"") -> Payload:
-        """Return the view for `who` as a canonical JSON object.
+        """Return the view for `who` as a canonical JSON object. Raises TooLarge if it exceeds VIEW_BYTES_MAX.
 
         It has the visible fields and views by name, and under `-errors` the error IDs of members that failed.
         arguments: a result of `arguments`.
@@ -891,6 +893,8 @@ class Projection(Protocol):
 
         who: a viewer that belongs to the class both before and after the changes, or None to keep the previous viewer.
         arguments: new arguments, or None to keep the current ones.
+
+        Raises TooLarge if the view has outgrown VIEW_BYTES_MAX. The projection must not be used afterwards.
         """
         ...
 

@@ -51,7 +51,12 @@ STATUSES: Final[dict[type[errors.ClusterError], int]] = {
     errors.StorageFull: 503,
     errors.OutcomeUnknown: 504,
 }
-TOO_LARGE_STATUSES: Final = {"request_path_bytes_max": 414, "request_query_bytes_max": 414, "request_header_bytes_max": 431}
+TOO_LARGE_STATUSES: Final = {
+    "view_bytes_max": 500,
+    "request_path_bytes_max": 414,
+    "request_query_bytes_max": 414,
+    "request_header_bytes_max": 431,
+}
 """The status codes for TooLarge, by the name of the limit."""
 CONTENT_LENGTH: Final = "content-length"
 NEXT: Final[dict[type[errors.ClusterError], str]] = {

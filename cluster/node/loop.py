@@ -516,7 +516,8 @@ class NodeLoop:
     def _send(self, node: NodeId, lane: Lane, frame: bytes) -> bool:
         """Return whether the transport accepted the frame.
 
-        Oversized frames are dropped, so that no document can crash a node.
+        The core turns an oversized response into an error (`cluster.core.frames`), and bounds all other messages. Should a
+        frame be too large anyway, it is dropped, so that no document can crash a node.
         """
         try:
             return self._transport.send(node, lane, frame)

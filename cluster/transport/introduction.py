@@ -24,12 +24,12 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from cluster.core.lanes import FRAME_BYTES_MAX
 from cluster.decoding import UNDECODABLE
 from cluster.errors import InvitationInvalid, Unavailable
 from cluster.session.failures import failure_of
 from cluster.session.operations import Failure
 from cluster.transport.dialling import dial
-from cluster.transport.peer import FRAME_BYTES_MAX
 from cluster.transport.peer_wire import (
     HELLO_BYTES_MAX,
     MAGIC,

@@ -17,13 +17,10 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import Protocol
 
 from cluster.core.lanes import Lane
 from cluster.ids import NodeId
-
-FRAME_BYTES_MAX: Final = 64 * 1024 * 1024
-"""The maximum frame size. A header with a larger length closes the connection before any memory is allocated."""
 
 
 @dataclass(frozen=True, slots=True)

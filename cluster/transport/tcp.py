@@ -15,11 +15,11 @@ import random
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from cluster.core.lanes import Lane
+from cluster.core.lanes import FRAME_BYTES_MAX, Lane
 from cluster.errors import TooLarge
 from cluster.http2.listening import stop_listening
 from cluster.ids import NodeId, is_router
-from cluster.transport.peer import FRAME_BYTES_MAX, LaneBounds, PeerCounters, PeerEvents
+from cluster.transport.peer import LaneBounds, PeerCounters, PeerEvents
 from cluster.transport.tcp_inbound import INBOUND_CONNECTIONS_MAX, InboundConnections, OnIntroduction
 from cluster.transport.tcp_local import LocalEnd
 from cluster.transport.tcp_outbound import Link

@@ -14,11 +14,11 @@ import ssl
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final, cast
 
-from cluster.core.lanes import Lane
+from cluster.core.lanes import FRAME_BYTES_MAX, Lane
 from cluster.ids import NodeId, is_router
 from cluster.logs import log_event
 from cluster.transport.introduction import INTRODUCTION_TIMEOUT_MS, NOT_INVITED, Introduced, encode_introduced
-from cluster.transport.peer import FRAME_BYTES_MAX, Refusal
+from cluster.transport.peer import Refusal
 from cluster.transport.peer_wire import (
     HELLO_BYTES_MAX,
     Authority,

@@ -11,7 +11,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from cluster.config import NodeConfig
-from cluster.core.lanes import Lane
+from cluster.core.lanes import FRAME_BYTES_MAX, Lane
 from cluster.core.outbox import Ready
 from cluster.errors import Overloaded, StorageError
 from cluster.ids import NodeId
@@ -26,7 +26,6 @@ from cluster.session.operations import Consistency, Kind, Reply
 from cluster.storage.engine import Batch, Family
 from cluster.storage.memory import MemoryEngine
 from cluster.storage.rocks import RocksEngine
-from cluster.transport.peer import FRAME_BYTES_MAX
 from cluster.transport.tcp import TcpPeerTransport
 from tests.core.world import tallies
 

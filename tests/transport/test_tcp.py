@@ -15,13 +15,13 @@ from typing import Any
 
 import pytest
 
-from cluster.core.lanes import Lane
+from cluster.core.lanes import FRAME_BYTES_MAX, Lane
 from cluster.errors import TooLarge
 from cluster.ids import NodeId
 from cluster.transport import tcp_outbound
 from cluster.transport.authentication import PeerAuthenticator
 from cluster.transport.compression import BYTES_MIN
-from cluster.transport.peer import FRAME_BYTES_MAX, LaneBounds, Refusal
+from cluster.transport.peer import LaneBounds, Refusal
 from cluster.transport.peer_wire import (
     HEADER,
     PROTOCOL_VERSION_MAX,

@@ -428,7 +428,7 @@ class Streams:
                 self._end(number, watch, delta.failure, everywhere=True)
                 return
             self._drop_watch(number, stream, delta.watch)
-            if watch.opening:
+            if watch.opening or delta.failure.reason == TooLarge.reason:  # the leader is unaware if a frame was too large
                 self._end_everywhere(number, watch)
         elif watch.starved:
             return

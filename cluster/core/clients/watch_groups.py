@@ -128,7 +128,7 @@ class WatchMultiplexer:
                 delta.index,
                 delta.reset,
                 delta.body,
-                None,
+                delta.failure,
                 version,
                 version,
                 delta.emitted,

@@ -20,6 +20,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec import Raw
+
 from cluster.documents import canonical_json
 from cluster.documents.declaration.document import Document, anyone
 from cluster.documents.declaration.policies import resolve_policy
@@ -27,7 +29,7 @@ from cluster.documents.execution.author_errors import budget_error, check_no_fau
 from cluster.documents.meter import METER, Exhausted
 from cluster.documents.quarantine import QUARANTINE, ReadAborted
 from cluster.documents.runaways import FAULTS, halt_for
-from cluster.documents.runtime import CodeFailure, Settings
+from cluster.documents.runtime import VIEW_BYTES_MAX, CodeFailure, Settings
 from cluster.documents.state import Changes, Journal, Record, StateRoot, encode
 from cluster.documents.state.node import hand_out
 from cluster.documents.views.arguments import Arguments, check_arguments
@@ -39,7 +41,7 @@ from cluster.documents.views.record_redaction import Policy, Redactor, deny_all
 from cluster.documents.views.seen_rows import Rows, SeenRows, Viewers
 from cluster.documents.views.tables import TableSource
 from cluster.empty import NO_ENTRIES
-from cluster.errors import shortened
+from cluster.errors import TooLarge, shortened
 from cluster.ids import Principal
 from cluster.payloads import Redacted
 
@@ -260,8 +262,28 @@ class Evaluator:
         return view | errors(parts)
 
     def view(self, who: Principal, arguments: bytes) -> Redacted:
-        """Return the full, encoded view of `who`. Raises InvalidArguments."""
-        return Redacted(canonical_json.encode(self.full_view(self.parts(who, self.arguments(arguments)))))
+        """Return the full, encoded view of `who`. Raises InvalidArguments or TooLarge."""
+        return self.encode_view(self.parts(who, self.arguments(arguments)))
+
+    def encode_view(self, parts: dict[str, Part]) -> Redacted:
+        """Encode the view with these parts. Raises TooLarge as soon as the members encoded so far exceed the limit."""
+        view = self.full_view(parts)
+        if not parts:  # the limit on the state bounds such a view
+            return Redacted(canonical_json.encode(view))
+        encoded: dict[str, Raw] = {}
+        size = len("{")
+        for name, value in view.items():
+            encoded[name] = Raw(canonical_json.encode(value))
+            size += len(name.encode()) + len('"":,') + len(encoded[name])
+            if size > VIEW_BYTES_MAX:
+                raise self._too_large(max(encoded, key=lambda each: len(encoded[each])))
+        return Redacted(canonical_json.encode(encoded))
+
+    def _too_large(self, member: str) -> TooLarge:
+        """Record that the view is too large, and return the error for its viewer."""
+        message = f"the view exceeds {VIEW_BYTES_MAX} bytes, mainly in `{member}`: return less, or page it with arguments"
+        error_id = self._report(f"view {member}", f"TooLarge: {message}")
+        return TooLarge(message, limit="view_bytes_max", member=member, error_id=error_id)
 
     def interval(self, changes: list[Changes]) -> Interval:
         """Return the Interval of these changes, which must end at the current state. Viewers at the same position share it."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.documents import canonical_json
 from cluster.documents.declaration.document import anyone
+from cluster.documents.runtime import VIEW_BYTES_MAX
 from cluster.documents.state import Changes, diff, encode
 from cluster.documents.state.table import TableType
 from cluster.documents.views.arguments import NO_ARGUMENTS, Arguments
@@ -52,7 +52,7 @@ def sources_of(declaration: Declaration) -> tuple[tuple[str, ...], tuple[Source,
 class DocumentProjection:
     """An incrementally updated view, shared by viewers with the same permissions. Implements `runtime.Projection`."""
 
-    __slots__ = ("_arguments", "_evaluator", "_parts", "_revision", "_who")
+    __slots__ = ("_arguments", "_evaluator", "_parts", "_revision", "_size_bound", "_who")
 
     def __init__(self, evaluator: Evaluator, who: Principal, arguments: Arguments = NO_ARGUMENTS) -> None:
         self._evaluator = evaluator
@@ -60,6 +60,8 @@ class DocumentProjection:
         self._arguments = arguments
         self._revision = evaluator.revision
         self._parts = evaluator.parts(who, arguments) if evaluator.computed else {}
+        self._size_bound = VIEW_BYTES_MAX
+        """An upper bound on the view's size in bytes: its size when it was last encoded, plus all patches since."""
 
     def advance(self, changes: list[Changes], who: Principal | None = None, arguments: bytes | None = None) -> Redacted:
         """See runtime.Projection."""
@@ -78,7 +80,12 @@ class DocumentProjection:
             if before or any(part.failed for part in parts.values()):
                 patch += diff(before, errors(parts))
             self._keep_order(patch)
-        return Redacted(encode(patch))
+        encoded = encode(patch)
+        if parts and patch:
+            self._size_bound += len(encoded)
+            if self._size_bound > VIEW_BYTES_MAX:
+                self.full()  # measures the view, and raises TooLarge
+        return Redacted(encoded)
 
     def _keep_order(self, patch: Patch) -> None:
         """Attach the member order to the patch's last addition if the added members do not belong at the end of the view."""
@@ -109,6 +116,7 @@ class DocumentProjection:
         other._who = self._who
         other._arguments = self._arguments
         other._revision = self._revision
+        other._size_bound = self._size_bound
         other._parts = {name: part.copy() for name, part in self._parts.items()}
         return other
 
@@ -116,5 +124,6 @@ class DocumentProjection:
         """See runtime.Projection."""
         evaluator = self._evaluator
         current = self._revision == evaluator.revision
-        view = evaluator.full_view(self._parts if current else evaluator.parts(self._who, self._arguments))
-        return Redacted(canonical_json.encode(view))
+        view = evaluator.encode_view(self._parts if current else evaluator.parts(self._who, self._arguments))
+        self._size_bound = len(view)
+        return view

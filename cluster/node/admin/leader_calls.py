@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 
-from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown, TooLarge
+from cluster.errors import ClusterError, InvalidRequest, OutcomeUnknown
 from cluster.ids import ShardId
 from cluster.logs import log_event
 from cluster.node.admin.leader_messages import LeaderMethod, RequestT, ResponseT
@@ -23,12 +23,9 @@ from cluster.session.operations import Kind, Operation, Reply
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.system.program import OPERATOR
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
-from cluster.transport.peer import FRAME_BYTES_MAX
 
 LEADER_TIMEOUT_MS = 12_000.0
 """Longer than the slowest call on a leader; see TRANSFER_WAIT_MS."""
-ANSWER_BYTES_MAX = FRAME_BYTES_MAX - 64 * 1024
-"""A response must fit in one frame, together with its envelope."""
 _log = logging.getLogger(__name__)
 
 AskLeader = Callable[[Operation, float, ShardId], Awaitable[Reply]]
@@ -90,12 +87,7 @@ class LeaderCalls:
             handler = self._handlers.get(operation.channel)
             if handler is None:
                 raise InvalidRequest(f"this node does not support the method {operation.channel}")
-            payload = await handler(operation.payload)
-            if len(payload) > ANSWER_BYTES_MAX:
-                raise TooLarge(
-                    f"the response is too large ({len(payload)} bytes); request fewer items", limit="answer_bytes_max"
-                )
-            reply = Reply(operation.id, payload=Unredacted(payload))
+            reply = Reply(operation.id, payload=Unredacted(await handler(operation.payload)))
         except ClusterError as error:
             reply = Reply(operation.id, failure=failure_of(error))
         except Exception as error:  # a node of another release may send a request that this one cannot handle

@@ -14,20 +14,17 @@ from typing import Any
 import msgspec
 import pytest
 
-from cluster.core.frames import pack_raft
-from cluster.errors import InvalidRequest, NotLeader, OutcomeUnknown, TooLarge
+from cluster.errors import InvalidRequest, NotLeader, OutcomeUnknown
 from cluster.ids import NodeId, ShardId
 from cluster.node.admin import leader_messages
-from cluster.node.admin.leader_calls import ANSWER_BYTES_MAX, LeaderCalls
+from cluster.node.admin.leader_calls import LeaderCalls
 from cluster.node.admin.leader_messages import (
     TRANSFER_LEADER,
     LeaderMethod,
     TransferLeaderRequest,
     TransferLeaderResponse,
 )
-from cluster.session.operations import Kind, Operation, Reply
-from cluster.shard.messages.ready import AnswerItem
-from cluster.transport.peer import FRAME_BYTES_MAX
+from cluster.session.operations import Operation, Reply
 
 RECORDED = [
     tuple(recorded.split("\n"))
@@ -103,24 +100,6 @@ async def test_another_node_passes_the_call_on_and_gets_response_or_error() -> N
     with pytest.raises(NotLeader) as refused:
         await calls.call(TRANSFER_LEADER, SHARD, TransferLeaderRequest(SHARD, "n9"))
     assert refused.value.details["leader"] == "n3"
-
-
-async def test_an_answer_that_fits_no_frame_is_refused() -> None:
-    """The transport would refuse the frame, and nobody would be answered."""
-    leader = LeaderCalls(Loop("n2", "n2"), never)  # type: ignore[arg-type]
-    replies = []
-    for size in (ANSWER_BYTES_MAX, ANSWER_BYTES_MAX + 1):
-
-        async def read(body: bytes, size: int = size) -> bytes:
-            return bytes(size)
-
-        leader.serve_bytes("Read", read)
-        await leader._serve((NodeId("n1"), 1), Operation(1, Kind.CONTROL, "system", "cluster", "a@b", "Read"))
-        replies.append(leader._loop.answers.pop())  # type: ignore[attr-defined]
-    whole, refused = replies
-    [frame] = pack_raft([AnswerItem(1, [], [whole])])
-    assert len(frame) <= FRAME_BYTES_MAX
-    assert refused.failure.reason == TooLarge.reason
 
 
 async def test_a_leader_that_does_not_answer_may_have_done_it() -> None:
