@@ -180,7 +180,7 @@ class NodeCore:
         self.work = work
         self.traces = traces
         self.chains = chains
-        self._shares = shares
+        self.shares = shares
         self.liveness = liveness
         self.pacer = Pacer(peers, shared_groups, config.heartbeat_ms, config.election_timeout_ms)
         self.clocks = Clocks()
@@ -647,7 +647,7 @@ class NodeCore:
             began_ms = at_ms
             at_ms = self._clock()
             self.placement.ran(shard, at_ms - began_ms)
-            self._shares.worked(at_ms, at_ms - began_ms, replica.commands_run - ran_before)
+            self.shares.worked(at_ms, at_ms - began_ms, replica.commands_run - ran_before)
             self.replica_changed(replica, now_ms)
             if done < len(waiting) and at_ms >= ends_ms:
                 self._schedule.put_back(self._schedule.to_apply, waiting[done:])

@@ -38,6 +38,10 @@ LABELLED: Final[Mapping[str, tuple[str, str]]] = {
         "space",
         "Documents that keep sending messages in a chain of 1,000 or more, in the shards that this node leads.",
     ),
+    "moot_space_backing_off_documents": (
+        "space",
+        "Documents that this node delays because their background commands or views keep exhausting their step budget.",
+    ),
     "moot_shard_commands_total": ("shard", "Commands that this node has applied, per shard."),
     "moot_shard_lag_entries": (
         "shard",
@@ -130,12 +134,14 @@ class LabelledMetrics:
             self._sent.total_is(peer, packets.sent)
             self._resent.begin(peer)
             self._resent.total_is(peer, packets.resent)
+        backing_off = core.shares.backoffs.current(core.shares.clock())
         self.latest = {
             "moot_space_steps_total": self._steps.values,
             "moot_space_failures_total": self._failed.values,
             "moot_space_flow_failures_total": self._flows.values,
             "moot_space_workers_behind_seconds": _highest(self._workers_behind().items()),
             "moot_space_looping_documents": self._per_space(each.document for each in core.chains.looping()),
+            "moot_space_backing_off_documents": self._per_space(each.document for each in backing_off),
             "moot_shard_commands_total": self.commands.values,
             "moot_shard_lag_entries": _highest((str(shard), lag) for shard, lag in lags.items()),
             "moot_peer_silence_seconds": _highest(self._silences()),

@@ -8,7 +8,7 @@ blocked_shards.py     the remedy if no voter of a shard can rebuild the others
 isolation.py          isolates a command that has halted a shard: `moot shards isolate`
 slowness.py           attributes high latency to documents, principals and spaces
 bottlenecks.py        other causes of latency: disks, the network, failing code, workers and clients
-runaway_documents.py  documents in a loop of messages
+runaway_documents.py  documents that are in a loop of messages, or backing off
 divergences.py        merges the nodes' reports of documents whose replicas diverged
 busy.py               the current load on the nodes: `moot top`
 support.py            collects the support bundle for a bug report

@@ -16,7 +16,7 @@ from cluster.overview.bottlenecks import failing_code, hoarding_clients, lost_pa
 from cluster.overview.halts import frozen_warnings, remedy_of, text_of
 from cluster.overview.releases import mixture, python_mixture
 from cluster.overview.retired_copies import retired_findings
-from cluster.overview.runaway_documents import message_loops
+from cluster.overview.runaway_documents import backoffs, message_loops
 from cluster.overview.slowness import long_work, slow_answers, waiting_answers
 from cluster.overview.words import counted, duration, moment, numbers, size
 from cluster.shardmap.hashing import covers_all
@@ -43,6 +43,7 @@ HINDRANCES: Final = {
     "slow_disk": slow_disks,
     "network": lost_packets,
     "code": failing_code,
+    "backoff": backoffs,
     "message_loop": message_loops,
     "workers": slow_workers,
     "clients": hoarding_clients,

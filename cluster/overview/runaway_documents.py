@@ -1,4 +1,4 @@
-"""Reports documents whose code keeps causing work: those in a loop of messages.
+"""Reports documents whose code keeps causing work: those in a loop of messages, and those that are backing off.
 
 Each detector takes the nodes' recent statistics (`slowness_row`) and yields pairs of a problem and a next step.
 """
@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from cluster.overview.bottlenecks import SHOWN_MAX, Rows, Told
+from cluster.overview.words import counted, duration
 
 NAMED_MAX: Final = 3
 
@@ -22,6 +23,20 @@ def message_loops(rows: Rows) -> Told:
         )
         document = found[0]["document"] or f"{space}/KEY"
         yield text, f"find the handler that sends them: moot doc log {document}; unless the chain is intended, deploy a fix"
+
+
+def backoffs(rows: Rows) -> Told:
+    """Report, for each space, the documents that are delayed because they keep exhausting their step budget."""
+    for space, found in _by_space(rows, "backing_off").items():
+        worst = max(found, key=lambda each: each["failures"])
+        is_one = len(found) == 1 and worst["document"]
+        where = f", last in {worst['cause']}" if worst["cause"] else ""
+        text = (
+            f"{_names(space, found)} {'is' if is_one else 'are'} backing off for up to "
+            f"{duration(max(each['delay_ms'] for each in found))}: "
+            f"the step budget was exhausted {counted(worst['failures'], 'time')}{where}"
+        )
+        yield text, f"find the line of code: moot space errors {space}; then deploy a fix, which ends the delay"
 
 
 def _by_space(rows: Rows, field: str) -> dict[str, list[Mapping[str, Any]]]:

@@ -942,6 +942,7 @@ class RecentWork(_message.Message):
     WATCHES_MAX_FIELD_NUMBER: _builtins.int
     PEERS_HANGING_FIELD_NUMBER: _builtins.int
     LOOPING_FIELD_NUMBER: _builtins.int
+    BACKING_OFF_FIELD_NUMBER: _builtins.int
     window_ms: _builtins.int
     """The length of the measurement period, in milliseconds."""
     busy_ms: _builtins.int
@@ -1006,6 +1007,10 @@ class RecentWork(_message.Message):
     def looping(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoopingDocument]:
         """Some of the documents that are in a loop of messages, in the shards that the node leads."""
 
+    @_builtins.property
+    def backing_off(self) -> _containers.RepeatedCompositeFieldContainer[Global___BackedOffDocument]:
+        """Some of the documents that are backing off on this node."""
+
     def __init__(
         self,
         *,
@@ -1029,14 +1034,53 @@ class RecentWork(_message.Message):
         watches_max: _builtins.int = ...,
         peers_hanging: _abc.Iterable[_builtins.str] | None = ...,
         looping: _abc.Iterable[Global___LoopingDocument] | None = ...,
+        backing_off: _abc.Iterable[Global___BackedOffDocument] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["longest", b"longest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["busy_ms", b"busy_ms", "calls", b"calls", "clients", b"clients", "documents", b"documents", "failures", b"failures", "handlers", b"handlers", "longest", b"longest", "looping", b"looping", "p99_ms", b"p99_ms", "packets", b"packets", "peers_hanging", b"peers_hanging", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "streams_max", b"streams_max", "sync_ms", b"sync_ms", "syncs", b"syncs", "watches_max", b"watches_max", "window_ms", b"window_ms", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backing_off", b"backing_off", "busy_ms", b"busy_ms", "calls", b"calls", "clients", b"clients", "documents", b"documents", "failures", b"failures", "handlers", b"handlers", "longest", b"longest", "looping", b"looping", "p99_ms", b"p99_ms", "packets", b"packets", "peers_hanging", b"peers_hanging", "principals", b"principals", "shards", b"shards", "spaces", b"spaces", "streams_max", b"streams_max", "sync_ms", b"sync_ms", "syncs", b"syncs", "watches_max", b"watches_max", "window_ms", b"window_ms", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecentWork: _TypeAlias = RecentWork  # noqa: Y015
+
+@_typing.final
+class BackedOffDocument(_message.Message):
+    """A document that a node delays because its background commands or views keep exhausting their step budget."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SPACE_FIELD_NUMBER: _builtins.int
+    DOCUMENT_FIELD_NUMBER: _builtins.int
+    CAUSE_FIELD_NUMBER: _builtins.int
+    FAILURES_FIELD_NUMBER: _builtins.int
+    DELAY_MS_FIELD_NUMBER: _builtins.int
+    space: _builtins.str
+    """The name of the space."""
+    document: _builtins.str
+    """The document, as `space/key`. Empty unless the caller is an operator."""
+    cause: _builtins.str
+    """The code that last exhausted its budget. Empty unless the caller is an operator."""
+    failures: _builtins.int
+    """The number of runs that have exhausted their budget."""
+    delay_ms: _builtins.int
+    """The latest delay, in milliseconds."""
+    def __init__(
+        self,
+        *,
+        space: _builtins.str = ...,
+        document: _builtins.str = ...,
+        cause: _builtins.str = ...,
+        failures: _builtins.int = ...,
+        delay_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "delay_ms", b"delay_ms", "document", b"document", "failures", b"failures", "space", b"space"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BackedOffDocument: _TypeAlias = BackedOffDocument  # noqa: Y015
 
 @_typing.final
 class LoopingDocument(_message.Message):

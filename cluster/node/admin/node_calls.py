@@ -60,6 +60,7 @@ ADDED: Final = {
         "retired_copies": 4,
         "has_copies": 4,
         "recent_work.looping": 4,
+        "recent_work.backing_off": 4,
     },
     "ListNodes": {"nodes.vitals.files_short": 2, "routers": 3},
     "ListHalted": {"halted.kind": 3, "frozen": 3, "logs": 3},

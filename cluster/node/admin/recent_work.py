@@ -51,6 +51,7 @@ def recent_work(context: AdminContext, caller: str) -> Row:
     told["failures"] = list(_failures(context, wall_ms, sees_names=sees_names))
     looping = [(each.document, {"hops": each.hops}) for each in context.core.chains.looping()]
     told["looping"] = _some_per_space(looping, sees_names=sees_names)
+    told["backing_off"] = _some_per_space(_backing_off(context.core, sees_names=sees_names), sees_names=sees_names)
     if found.longest is not None:
         took_s, part = found.longest
         told["longest"] = _document_row(part, took_s) if sees_names else {"ms": took_s * 1000}
@@ -107,6 +108,13 @@ def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Ite
             "handler": _handler(last[name].channel) if sees_names else "",
             "replaced_ago_ms": max(0, round(wall_ms - replaced_ms)) if replaced_ms <= last[name].time_ms else None,
         }
+
+
+def _backing_off(core: NodeCore, *, sees_names: bool) -> Iterator[tuple[Name, Row]]:
+    """Yield the documents that are backing off, those with the most failures first."""
+    for each in sorted(core.shares.backoffs.current(core.shares.clock()), key=lambda each: -each.failures):
+        cause = each.cause if sees_names else ""
+        yield each.document, {"cause": cause, "failures": each.failures, "delay_ms": math.ceil(each.delay_ms)}
 
 
 def _some_per_space(documents: Iterable[tuple[Name, Row]], *, sees_names: bool) -> list[Row]:

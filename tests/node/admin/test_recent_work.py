@@ -17,6 +17,7 @@ from cluster.node.call_times import CallTimes
 from cluster.node.loop import monotonic_ms
 from cluster.node.peer_packets import PeerPackets
 from cluster.shard.model.failures import HandlerFailure
+from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.message_chains import LoopingDocument
 from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.proposals.asks import Progress
@@ -40,8 +41,12 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
     heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
     looping = [LoopingDocument(("burn", str(key)), 1_500) for key in range(9)] + [LoopingDocument(("echo", "a"), 1_000)]
+    shares = FairShareAccounting()
+    for key in ("once", "hot", "hot", "hot"):
+        shares.backoffs.exhausted(("burn", key), "eve@acme", "ring", 0.0, 100.0)
     core = SimpleNamespace(
         work=work,
+        shares=shares,
         chains=SimpleNamespace(looping=lambda: looping),
         metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),
         router=SimpleNamespace(shard_of=lambda space, key: 2),
@@ -77,6 +82,7 @@ def test_operators_are_told_names(access: Access, caller: str) -> None:
         {"space": "burn", "principal": "pay@acme", "in_work": 2, "oldest_ms": 2, "documents_waiting": 6, "behind_ms": 4}
     ]
     assert [each["document"] for each in told["looping"]] == [*(f"burn/{key}" for key in range(5)), "echo/a"]
+    assert told["backing_off"] == [{"space": "burn", "document": "burn/hot", "cause": "ring", "failures": 3, "delay_ms": 200}]
     assert [tuple(each.values()) for each in told["clients"]] == [("kiosk@acme", 600, 0), ("wall@acme", 0, 70)]
 
 
@@ -102,5 +108,6 @@ def test_others_are_told_times(caller: str) -> None:
         "sync_ms": 0,
         "packets": [],
         "peers_hanging": ["n3"],
+        "backing_off": [{"space": "burn", "document": "", "cause": "", "failures": 3, "delay_ms": 200}],
         "failures": [{"space": "burn", "count": 1, "handler": "", "replaced_ago_ms": None}],
     }
