@@ -101,7 +101,9 @@ def _check_arrivals(world: DisasterWorld, contents: Contents, first: Trial, sour
         contents.check_plan(trial, after)
         if before is not None and (lost := _first_lost(world, contents, before, after, trial.lost_ms)):
             raise Violation("archives", f"uploads have made a restore lose {lost}: {trial}")
-        before = after
+        # A leader ends a base only after uploading its entries, so a torn one is an artifact of the order in `_delayed`.
+        if not any(past.is_torn for past in after.pasts.values()):
+            before = after
 
 
 def _with_damage(trial: Trial, uploaded_ms: dict[str, int], source: random.Random) -> Trial:

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import math
+import random
+from contextlib import nullcontext
 from unittest.mock import Mock
 
 import pytest
 
+from chaos.checkers.disasters.restores import _check_arrivals
+from chaos.checkers.disasters.targets import Trial
+from chaos.checkers.violation import Violation
 from chaos.sim.batch import COMPOSED, CUSTODY
 from chaos.sim.disasters.draw import STOPS, draw_without_stops
 from chaos.sim.disasters.operator import DisasterOperator
@@ -41,6 +47,17 @@ async def test_the_operator_abandons_a_corrupt_cluster_only_if_the_run_has_corru
     world.machines.existing = [Mock(disk=disk)]
     await DisasterOperator(world, ())._remedies["^no other voter can rebuild it"]()
     assert world.machines.destroy.called == restores
+
+
+@pytest.mark.parametrize("is_torn", [False, True])
+def test_an_upload_may_make_a_restore_lose_only_the_commands_of_a_torn_base(is_torn):
+    world, contents = Mock(), Mock()
+    world.journals.is_given_up.return_value = False
+    before, after = Mock(pasts={1: Mock(is_torn=is_torn)}), Mock(pasts={})
+    contents.plan.side_effect = before, after
+    contents.restored = {before: [("a", Mock())], after: []}.get
+    with nullcontext() if is_torn else pytest.raises(Violation, match="uploads have made a restore lose"):
+        _check_arrivals(world, contents, Trial("", math.inf, 0, latest=True, missing=("log",)), random.Random(0))
 
 
 @pytest.mark.slow
