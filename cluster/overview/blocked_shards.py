@@ -65,8 +65,8 @@ def _remedy(kinds: Mapping[NodeId, str], logs: Mapping[NodeId, Row], alive: froz
     if not behind and "lost" not in kinds.values():  # a replica that has lost its log may have intact documents
         return "keep the data directories, because every voter is corrupt, and see moot backup restore --help"
     # The last corrupt voter stops voting by itself once a candidate asks for its vote. It then stays up, so that the plan names
-    # the entries that are lost with it.
-    is_asked = not behind or any(current[0] in (*logs[node]["voters"], *logs[node]["outgoing"]) for node in behind)
+    # the entries that are lost with it. A lagging replica asks only if its own configuration has both of them as voters.
+    is_asked = not behind or any({node, current[0]} <= {*logs[node]["voters"], *logs[node]["outgoing"]} for node in behind)
     stopped = current[1:] if is_asked else current
     return _recovery_without(stopped, down) if stopped else ""
 

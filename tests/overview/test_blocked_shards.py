@@ -6,9 +6,9 @@ import pytest
 
 from cluster.overview.blocked_shards import blocked_remedies
 
-ENDS = {"behind": (2, 49), "near": (2, 50), "deposed": (1, 200), "unaware": (2, 20)}
+ENDS = {"behind": (2, 49), "near": (2, 50), "deposed": (1, 200), "unaware": (2, 20), "unpromoted": (2, 20)}
 """The last term and index of healthy replicas. The faulty ones have the entries 51 to 100 of term 2. An unaware replica has a
-configuration from before n1 joined."""
+configuration from before n1 joined, and an unpromoted one from before it became a voter itself."""
 
 
 def remedy(voters: str) -> str:
@@ -23,7 +23,7 @@ def remedy(voters: str) -> str:
         if state not in ("down", "well", "lost"):
             term, index = ENDS.get(state, (2, 100))
             start = {"snapshot_term": term, "snapshot_index": 10 if state in ENDS else 50}
-            known = list(states)[1:] if state == "unaware" else list(states)
+            known = [each for each in states if each != {"unaware": "n1", "unpromoted": node}.get(state)]
             logs.append(row | start | {"last_term": term, "last_index": index, "voters": known, "outgoing": []})
     return dict(blocked_remedies({"nodes": nodes, "halted": halted, "replica_logs": logs})).get(1, "")
 
@@ -38,6 +38,7 @@ def remedy(voters: str) -> str:
         ("damaged behind diverged", "restart n3, "),
         ("damaged behind damaged", "stop n1, "),
         ("damaged unaware down", "stop n1, "),
+        ("damaged unpromoted down", "stop n1, "),
         ("lost damaged damaged", "stop n2, "),
         ("damaged damaged damaged", "keep the data directories"),
     ],
