@@ -297,6 +297,7 @@ class NodeCore:
         self.routers = Routers(context, self._outbox, config)
         self._files = FilesTask(context, files, uploads, self._held.has_unsettled, config.snapshot_bytes_per_second, now_ms)
         self.changes.has_files = self._files.catch_up.has_all
+        self.changes.can_take_over = self._files.catch_up.can_take_over
         self._inbox = Inbox(
             context,
             traces,

@@ -129,6 +129,7 @@ _SINCE_5 = {
     "Aside.place": "0.5.0: 0.4.0 ignores it, and sees only the copies that are in the place that it knows",
     "CopyQuery.label": "0.5.0: 0.4.0 ignores it, and responds about its replica as a whole",
     "CopyReply.covers": "0.5.0: false from 0.4.0, which counts as a witness only if all voters respond",
+    "FilesReply.healthy_at": "0.5.0: older releases ignore it or omit it; their learners count as healthy",
     "RetiredHistory*": "0.5.0: a pull responds only to a query with a label, and a chunk only to a pull",
 }
 ADDED: Mapping[str, Mapping[str, str]] = {

@@ -4,6 +4,8 @@ Otherwise, consecutive moves could leave a file only on nodes that have left the
 reachable node has. That wait could be indefinite, because a lost node is removed only after its replicas have moved. If that
 node returns, it keeps the files of those replicas for an hour.
 
+The same exchange tells whether the target can replace a shard's only voter, after which no replica could rebuild it.
+
 The leader polls the target node while a move waits, so no notifications are needed.
 """
 
@@ -14,7 +16,7 @@ from typing import Final
 
 from cluster.core.context import CoreContext
 from cluster.errors import StorageDamaged
-from cluster.ids import NodeId, ShardId
+from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.shard.messages.files import FilesQuery, FilesReply
 from cluster.shard.model.files import Files
 from cluster.shard.replica import ShardReplica
@@ -38,15 +40,24 @@ class FileCatchUpTracker:
         self._turn = context.turn
         self._files = files
         self._asked_ms: dict[tuple[ShardId, NodeId], float] = {}
-        self._complete_ms: dict[tuple[ShardId, NodeId], float] = {}
+        self._replies: dict[tuple[ShardId, NodeId], tuple[float, FilesReply]] = {}
 
     def has_all(self, replica: ShardReplica, node: NodeId, now_ms: float) -> bool:
         """Return whether a node has all files that a shard's documents reference. If that is unknown, query the node."""
+        return not _names_any(replica) or self._has_confirmed(replica, node, LogIndex(0), now_ms)
+
+    def can_take_over(self, replica: ShardReplica, node: NodeId, now_ms: float) -> bool:
+        """Return whether the learner on a node is able to lead. If that is unknown, query the node."""
+        # A learner finds out that it ran an isolated command only when it applies the isolation.
+        return self._has_confirmed(replica, node, max(replica.raft.configured_index, replica.isolations.unsafe_at), now_ms)
+
+    def _has_confirmed(self, replica: ShardReplica, node: NodeId, index: LogIndex, now_ms: float) -> bool:
         name = (replica.id, node)
-        if now_ms - self._complete_ms.get(name, -math.inf) < KNOWN_MS or not _names_any(replica):
+        at_ms, reply = self._replies.get(name, (-math.inf, FilesReply(replica.id)))
+        if now_ms - at_ms < KNOWN_MS and (reply.healthy_at is None or reply.healthy_at >= index):
             self._asked_ms.pop(name, None)
             return True
-        self._complete_ms.pop(name, None)
+        self._replies.pop(name, None)
         if now_ms - self._asked_ms.get(name, -math.inf) >= ASK_AGAIN_MS:
             self._asked_ms[name] = now_ms
             self._turn.send_now(node, FilesQuery(replica.id))
@@ -62,12 +73,13 @@ class FileCatchUpTracker:
             hash for hash in files.lacking if hash not in files.gone and not asked.issubset(files.lacked_by.get(hash, ()))
         )
         if not any(map(replica.stored.names_file, may_come)):
-            self._turn.send_when_durable(node, FilesReply(item.shard))
+            healthy_at = replica.applied if replica.health.may_lead else LogIndex(0)
+            self._turn.send_when_durable(node, FilesReply(item.shard, healthy_at))
 
     def on_reply(self, node: NodeId, item: FilesReply, now_ms: float) -> None:
         """Record that a node has all files of a shard."""
         if (item.shard, node) in self._asked_ms:
-            self._complete_ms[item.shard, node] = now_ms
+            self._replies[item.shard, node] = now_ms, item
 
 
 def _names_any(replica: ShardReplica) -> bool:

@@ -82,6 +82,8 @@ class ConfigurationChanges:
         self._contain = context.contain
         self.has_files: Callable[[ShardReplica, NodeId, float], bool] = lambda replica, node, now_ms: True
         """Returns whether a node has a shard's large files. The node core sets it to `FileCatchUpTracker.has_all`."""
+        self.can_take_over: Callable[[ShardReplica, NodeId, float], bool] = lambda replica, node, now_ms: True
+        """Returns whether a node's learner is able to lead. The node core sets it to `FileCatchUpTracker.can_take_over`."""
         self._replacing: dict[ShardId, dict[NodeId, float]] = {}
         """For each shard, when each node last reported a lost replica. A lost store can cause thousands of entries."""
         self._by_hand: dict[ShardId, float] = {}
@@ -206,6 +208,9 @@ class ConfigurationChanges:
             return Step(Action.WAIT, f"{self._node} is still transferring history")
         if gives_up and self._waits_for_split(replica):
             return Step(Action.WAIT, "the shard that was split off has not reported yet")
+        takes_only_vote = new is not None and step.voters == (new.replica,) != status.voters
+        if new is not None and takes_only_vote and not self.can_take_over(replica, new.node, now_ms):
+            return Step(Action.WAIT, f"{joining} has not yet confirmed that it can replace the only voter")
         try:
             if step.action is Action.CHANGE:
                 goal = ChangeConfiguration(step.voters, step.learners, step.places)

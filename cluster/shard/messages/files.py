@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from cluster.ids import ShardId
+from cluster.ids import LogIndex, ShardId
 
 
 class Hold(Struct, frozen=True, array_like=True):
@@ -83,9 +83,13 @@ class FilesQuery(Struct, frozen=True, array_like=True, tag=65):
 
 
 class FilesReply(Struct, frozen=True, array_like=True, tag=66):
-    """A node's confirmation that it has all files that a shard's documents reference. It is sent once the files are durable."""
+    """A node's confirmation that it has all files that a shard's documents reference. It is sent once the files are durable.
+
+    healthy_at: the last entry that its replica has applied, or 0 if a fault prevents it from leading. None from release 0.4.
+    """
 
     shard: ShardId
+    healthy_at: LogIndex | None = None
 
 
 class FileArchived(Struct, frozen=True, array_like=True, tag=67):

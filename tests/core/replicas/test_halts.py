@@ -205,6 +205,32 @@ def test_a_new_learner_does_not_run_an_isolated_command():
     assert (SHARD, index, 1) not in joined.marker.ran
 
 
+@pytest.mark.parametrize("fault", ["overruled", "corrupt"])
+def test_a_learner_is_rebuilt_before_it_replaces_the_only_voter(fault, monkeypatch):
+    world, client = tallies("a", "b", shards=1, nodes=2, replication_factor=1)
+    (old,) = world.holders(SHARD)
+    (new,) = world.others(old)
+    old.core.changes.move_step(SHARD, old.name, new.name, world.now_ms)
+    client.result(Kind.SEND, "b", "add", {"amount": 1})
+    world.run_until(lambda: SHARD in new.core.replicas and replica_of(new).applied == replica_of(old).applied)
+    monkeypatch.setattr(new.core._transfers._receiving, "look_after", lambda replica, turn: None)
+    if fault == "corrupt":
+        replica_of(new).health = replica_of(new).health.after(HealthEvent.STATE_UNREADABLE, "test")
+    else:
+        index = halt(world, [old])
+        world.run_until(lambda: replica_of(new).applied >= index)
+        await_kind(old, "command")
+        world.run_until(lambda: old.core.changes.can_take_over(replica_of(old), new.name, old.core.now_ms))
+        order(old, index, unsafe=True)
+        world.run_until(lambda: replica_of(new).health.damaged)
+    for _ in range(10):
+        world.run(200)
+        assert "can replace the only voter" in old.core.changes.move_step(SHARD, old.name, new.name, world.now_ms).why
+    monkeypatch.undo()
+    move(world, old.name, new.name)
+    assert replica_of(new).serves
+
+
 def test_bad_orders_change_nothing():
     world, index = all_halted()
     node = world.others()[0]
