@@ -31,6 +31,10 @@ class Owners(Checker):
             if start != replica.shard.start:
                 raise Violation("meanings", f"shard {shard} began at {start:08x}, and now begins at {replica.shard.start:08x}")
 
+    def rolled_back(self) -> None:
+        """Forget all shard IDs. After a rollback of all data directories, no node knows which ones were used since."""
+        self._starts.clear()
+
     def overlap(self) -> Violation | None:
         """Return a violation if two shards serve the same hash. Unlike a hole, an overlap is wrong even during an election."""
         for ((_, end), shard), ((start, _), other) in pairwise(self._served()):

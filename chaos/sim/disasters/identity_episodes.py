@@ -58,6 +58,7 @@ async def directories_before_split(stage: Stage) -> None:
     await stage.traffic.insist(Operation(0, Kind.CREATE, divergence.SPACE, "a", CLIENT, "", b"{}"))
     await stage.ship()
     await _check_and_follow_remedy(stage, await _go_back(stage, snapshots))
+    await stage.split(FIRST, key_hash(divergence.SPACE, "b"))  # reuses the ID of the lost child
 
 
 async def leader_with_own_archive(stage: Stage) -> None:
@@ -147,6 +148,7 @@ async def _go_back(stage: Stage, snapshots: list[tuple[Any, int]]) -> set[str]:
     before = _history(stage)
     for node, snapshot in zip(nodes, snapshots, strict=True):
         node.disk, node.generation = snapshot
+    stage.world.owners.rolled_back()
     stage.world.archives.is_foreign = True
     stage.restart(N1, N2, N3)
     return before
