@@ -133,6 +133,20 @@ def test_documents_that_take_turns_do_not_keep_their_leader_busy(monkeypatch: py
         assert links.deadline_ms == now_ms + LATER_MS
 
 
+@pytest.mark.parametrize("documents", range(2, 8))
+def test_every_link_gets_a_turn(documents: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The search for a watch to close must reach every document, whatever their number."""
+    monkeypatch.setattr(proposals, "FOLLOWS_MAX", 1)
+    monkeypatch.setattr(proposals, "OPENED_AT_ONCE", 1)
+    memory: Any = Memory()
+    links, sources = Links(memory), {str(number) for number in range(documents)}
+    for key in sorted(sources):
+        links.changed(memory.add(key, f".card/{key}"))
+    for turn in range(documents**2):
+        links.take(turn * LATER_MS)
+    assert {each.key for each in links.operations if each.kind == Kind.WATCH} == sources
+
+
 def test_a_turn_lasts_until_the_pause_of_an_update_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
     """The pause would begin again with each turn, and the update would never come."""
     monkeypatch.setattr(proposals, "FOLLOWS_MAX", 1)
