@@ -654,8 +654,8 @@ def packs_of_plan_unread(patch: Patch) -> None:
 
 @mutant(
     "the audit assumes that a timeline has owned every range that its source covers",
-    _in("stale-range-of-unarchived-child"),
-    checker="archives",
+    _in("child-archived-after-recovery"),
+    checker="losses",
 )
 def ownership_assumed(patch: Patch) -> None:
     patch.set(ProvenRanges, "has_owned", lambda ranges, lineage, start, end: True)

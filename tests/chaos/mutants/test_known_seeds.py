@@ -77,7 +77,6 @@ SEEDS = {
     "split_invites_nobody_to_vote": 250,
     "ended_where_nobody_serves": 214,
     "old_code_after_a_restart": 9,
-    "ring_survives_the_upgrade": 116,
     "class_assumed_on_resume": 75,
     "kept_answer_cancelled": 768,
     "destroyed_without_witnesses": 2,

@@ -27,7 +27,7 @@ from cluster.storage.engine import Batch, Family
 from cluster.storage.history import HistoryStore
 from tests.core.divergence.test_thaws import frozen_world, order, thaw
 from tests.core.moving import followers, move
-from tests.core.planting import BOARD, replica_of
+from tests.core.planting import BOARD, planted, replica_of
 from tests.core.tally import BUNDLE, TallyLoader, TallyProgram, session_id
 from tests.core.waiting import AnyLoader
 from tests.core.world import Client, SimulatedNode, World, failure_of, tallies
@@ -128,6 +128,19 @@ def test_a_watched_document_gets_the_code_that_came_while_it_was_frozen() -> Non
     assert thaw(client, order(client.node, 2)).failure is None
     cache = replica_of(client.node).cache
     world.run_until(lambda: cache.get("board", "a").code_hash == bundle_hash(newer), within_ms=5_000)
+
+
+def test_a_resumed_watch_gets_no_patch_from_the_changes_of_the_old_code() -> None:
+    """Those changes say nothing about a field that the new code reveals."""
+    world = planted(lambda node: "")
+    client = world.client()
+    claimed = client.insist(Kind.SEND, "a", "claim", {"cell": 1, "owner": "ann"}, space="board")
+    newer = BOARD.replace(b"version=1", b"version=2").replace(b"field.private()", b"field.public()")
+    client.deploy("board", bundle.Bundle("board", (("board.py", newer),)).encode())
+    world.run(50)
+    client.insist(Kind.WATCH, "a", "", None, space="board", epoch=claimed.epoch, index=claimed.index)
+    assert client.deltas[-1].index > claimed.index
+    assert b"ann" in client.deltas[-1].body
 
 
 def test_a_new_watch_begins_with_the_view_of_the_new_code() -> None:
