@@ -20,6 +20,7 @@ class Memory(dict[tuple[str, str], Any]):
     """A cache of documents of one space."""
 
     held = recovered = ()
+    observer = SimpleNamespace(report_read_failures=lambda live, who: None)
 
     def living(self) -> list[Any]:
         return list(self.values())
