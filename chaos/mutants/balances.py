@@ -78,11 +78,11 @@ def payment_unnoticed(patch: Patch) -> None:
 
 @mutant("alarms that became due while the balance was used up do not ring after the payment", TILLS)
 def unpaid_alarms_forgotten(patch: Patch) -> None:
-    def look_at_unpaid(alarms: Alarms, now_ms: int) -> None:
-        alarms._unpaid = {space: None for space in alarms._unpaid if alarms._usage.closed(space)}
+    def look_at_paused(alarms: Alarms, now_ms: int) -> None:
+        alarms._paused = {space: None for space in alarms._paused if alarms._usage.closed(space)}
         original(alarms, now_ms)
 
-    original = patch.set(Alarms, "_look_at_unpaid", look_at_unpaid)
+    original = patch.set(Alarms, "_look_at_paused", look_at_paused)
 
 
 @mutant("a payment replaces the earlier payments of its space", TILLS)

@@ -154,6 +154,15 @@ class SimulatedNode:
         self._applying_ms += self.entry_cost_ms
         return self._base_ms + self.world.now_ms * self._rate + self._applying_ms
 
+    def _run_clock(self) -> float:
+        """The clock that measures author code. Within a turn, only `work` advances it."""
+        return self._base_ms + self.world.now_ms * self._rate + self._working_ms
+
+    def work(self, took_ms: float) -> None:
+        """Let author code take time. The node is blocked for that long after the turn."""
+        self._applying_ms += took_ms
+        self._working_ms += took_ms
+
     # -- process lifecycle -------------------------------------------------------------------------------------------
 
     @property
@@ -221,6 +230,7 @@ class SimulatedNode:
             marker=self,
             on_failure=self._handler_failed,
             clock=self._core_clock,
+            run_clock=self._run_clock,
             entropy=self._entropy.randbytes,
             random=self._random,
             cache_bytes_max=limits.cache_bytes_max,
@@ -367,9 +377,7 @@ class SimulatedNode:
     def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
         """Called before a command runs."""
         self.world.ran(self, shard, index, offset, command)
-        costs_ms = self.world.overload.costs_ms(command)
-        self._applying_ms += costs_ms
-        self._working_ms += costs_ms
+        self.work(self.world.overload.costs_ms(command))
 
     def clear(self) -> None:
         """See RunningMarker."""

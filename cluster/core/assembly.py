@@ -52,6 +52,7 @@ from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import TrackerDependencies
 from cluster.shard.salvage import read_salvage
+from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shardmap.map import MapState, ShardMap, bootstrap
 from cluster.shardmap.recoveries import recorded_system_replica
@@ -80,6 +81,7 @@ class CoreDependencies:
     cache_bytes_max: the document cache size for all shards combined.
     commands_max: the maximum number of commands per log entry.
     clock: returns monotonic milliseconds.
+    run_clock: the clock that measures author code, if it differs. In the simulator, each reading of `clock` takes time.
     entropy: returns n random bytes from the operating system.
     random: non-cryptographic randomness, for example to jitter timeouts.
     work: records how the node spends its time. The default records nothing.
@@ -109,6 +111,7 @@ class CoreDependencies:
     peers: list[NodeId] | None = None
     crowds: WatchGroupLimits = USUAL_CROWDS
     cluster_id: bytes = b""
+    run_clock: Callable[[], float] | None = None
     power_lost_before: int = 0
     work: RecentWork = field(default_factory=RecentWork)
     stuck_at: Mapping[tuple[int, int, int], str] = field(default_factory=dict)
@@ -155,9 +158,11 @@ def open_core(around: CoreDependencies) -> NodeCore:
     system_program = SystemProgram(around.loader, bundles, is_recovering)
     programs = ProgramCache(bundles, around.loader, {SYSTEM_CODE: system_program}, bundles.named())
     uploads, usage = Uploads(files), Usage(leasing=not is_router(around.node))
-    shares, traces = FairShareAccounting(around.clock), Traces(around.node, around.clock)
+    scheduler = Scheduler(FairShareAccounting(around.clock), around.run_clock or around.clock, around.work.turn_cpu_ms)
+    traces = Traces(around.node, around.clock)
     chains = MessageChains(around.clock)
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations, around.core.history_ms)
+    metadata.on_deployed = scheduler.deployed
     uploaded_files = partial(UploadedFiles, files, uploads, usage, metadata.settings)
     remembered = node_metadata.directory(around.engine)
     if remembered is not None:
@@ -173,13 +178,13 @@ def open_core(around: CoreDependencies) -> NodeCore:
         programs=programs,
         files=files,
         applier=ApplierDependencies(
-            metadata, programs, usage, around.work, shares, traces, around.marker, around.cluster_id, around.stuck_at, chains
+            metadata, programs, usage, around.work, scheduler, traces, around.marker, around.cluster_id, around.stuck_at, chains
         ),
         batcher=BatcherDependencies(
-            metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure, around.clock
+            metadata, programs, usage, traces, uploaded_files, around.entropy, around.on_failure, scheduler
         ),
         reader=ReaderDependencies(metadata, programs, around.work, uploaded_files, around.connection_grace_ms, around.clock),
-        tracker=TrackerDependencies(metadata, usage, shares, traces),
+        tracker=TrackerDependencies(metadata, usage, scheduler, traces),
         random=around.random,
         raft=around.raft,
         on_failure=around.on_failure,
@@ -222,7 +227,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         usage=usage,
         on_failure=around.on_failure,
         work=around.work,
-        shares=shares,
+        scheduler=scheduler,
         traces=traces,
         chains=chains,
         liveness=liveness,

@@ -95,7 +95,6 @@ from cluster.session.operations import Operation
 from cluster.shard.messages.divergence import Divergence
 from cluster.shard.messages.ready import CloseItem, ReadyBuilder, ResetItem
 from cluster.shard.model.failures import OnFailure
-from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
 from cluster.shard.model.message_chains import MessageChains
 from cluster.shard.model.metadata_cache import MetadataCache
@@ -106,6 +105,7 @@ from cluster.shard.model.uploads import Uploads
 from cluster.shard.model.usage import Usage
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import ReadSalvage
+from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.storage.history import HistoryStore
 from cluster.storage.refused_heals import RefusedHeal
 
@@ -138,7 +138,7 @@ class NodeCore:
         usage: Usage,
         on_failure: OnFailure,
         work: RecentWork,
-        shares: FairShareAccounting,
+        scheduler: Scheduler,
         traces: Traces,
         chains: MessageChains,
         liveness: NodeLiveness,
@@ -180,7 +180,7 @@ class NodeCore:
         self.work = work
         self.traces = traces
         self.chains = chains
-        self.shares = shares
+        self.scheduler = scheduler
         self.liveness = liveness
         self.pacer = Pacer(peers, shared_groups, config.heartbeat_ms, config.election_timeout_ms)
         self.clocks = Clocks()
@@ -219,7 +219,7 @@ class NodeCore:
             cluster_id=cluster_id,
             metadata=metadata,
             programs=programs,
-            gates=StatelessGates(usage, on_failure, lambda: self.cluster_time.read(self._now_ms)),
+            gates=StatelessGates(scheduler, usage, on_failure, lambda: self.cluster_time.read(self._now_ms)),
             liveness=liveness,
             pacer=self.pacer,
             clocks=self.clocks,
@@ -634,7 +634,6 @@ class NodeCore:
         for done, shard in enumerate(waiting, 1):
             replica = self.replicas[shard]
             self._schedule.moved[shard] = None
-            ran_before = replica.commands_run
             self._turn.complete = len(self._turn.batch.operations)
             try:
                 replica.apply(now_ms, self._turn, lambda: self._clock() >= ends_ms, self._clock)
@@ -648,7 +647,6 @@ class NodeCore:
             began_ms = at_ms
             at_ms = self._clock()
             self.placement.ran(shard, at_ms - began_ms)
-            self.shares.worked(at_ms, at_ms - began_ms, replica.commands_run - ran_before)
             self.replica_changed(replica, now_ms)
             if done < len(waiting) and at_ms >= ends_ms:
                 self._schedule.put_back(self._schedule.to_apply, waiting[done:])
@@ -672,6 +670,9 @@ class NodeCore:
         if self.failures.failed:
             self.failures.drop_writes()
         self._lost_logs.take_down()
+        if self.scheduler.notified:
+            self._schedule.ready.update({shard: None for shard in self.scheduler.notified if shard in self.replicas})
+            self.scheduler.notified.clear()
         if self.files.has_news:
             self.files.has_news = False
             self._schedule.parts_called = True

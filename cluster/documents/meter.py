@@ -129,6 +129,7 @@ class Meter:
     decimals_fixed: whether the fixed decimal context is already active (see `FixedDecimals`).
     run: a sequence number of commands and reads, by which the node's guard (a watchdog) distinguishes one long run from many
     short ones.
+    exhaustions: the number of runs that have exhausted their steps, from which the scheduler learns of failed reads.
     series: the group of executions with a shared time limit (`Series`) that the running code belongs to, if any.
     patience: a multiplier for the limits that the guard applies to the next command or read. 0 disables the guard.
     """
@@ -156,6 +157,7 @@ class Meter:
     sends: bool = False
     kept: dict[tuple[int, Any], tuple[Any, Any]] = field(default_factory=dict)
     run: int = 0
+    exhaustions: int = 0
     series: Series | None = None
     patience: float = 1.0
 
@@ -233,6 +235,7 @@ class Meter:
         """Abort the command because it reached `limit`. Every later step raises too."""
         if not self.limit:
             self.limit = limit
+            self.exhaustions += limit == "steps"
             self.steps_used = self.steps_allowed if limit == "steps" else self.steps_allowed - max(self.steps_left, 0)
         self.steps_left = _NEVER_AGAIN
         raise Exhausted(self.limit)

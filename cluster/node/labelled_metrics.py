@@ -134,7 +134,7 @@ class LabelledMetrics:
             self._sent.total_is(peer, packets.sent)
             self._resent.begin(peer)
             self._resent.total_is(peer, packets.resent)
-        backing_off = core.shares.backoffs.current(core.shares.clock())
+        backing_off = core.scheduler.backoffs.current(core.scheduler.clock())
         self.latest = {
             "moot_space_steps_total": self._steps.values,
             "moot_space_failures_total": self._failed.values,

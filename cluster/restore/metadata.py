@@ -27,7 +27,6 @@ from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.epochs import raise_epoch
-from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
@@ -35,6 +34,7 @@ from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
 from cluster.shard.system.recoveries import Recover, Row, decide
 from cluster.shardmap.hashing import Interval
@@ -128,9 +128,7 @@ def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
     bundles = BundleStore(engine)
     programs, usage = ProgramCache(bundles, loader, {SYSTEM_CODE: SystemProgram(loader, bundles)}), Usage()
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations)
-    shared = ApplierDependencies(
-        metadata, programs, usage, RecentWork(), FairShareAccounting(), Traces(NodeId("")), _Unmarked(), b"", {}
-    )
+    shared = ApplierDependencies(metadata, programs, usage, RecentWork(), Scheduler(), Traces(NodeId("")), _Unmarked(), b"", {})
     cache = DocumentCache(records, programs, Files(engine), 0, bytes_max=MEMORY_BYTES, checkpoints=True)
     cache.lineage = past.lineage.until(past.point)
     history = HistoryStore(engine, SYSTEM_SHARD)

@@ -18,6 +18,7 @@ Read in this order:
     proposals/           validates, batches and proposes commands
     apply/               turns committed entries into document states, responses and history
     reads/               reads, watches and fan-out to viewers
+    scheduling/          decides when author code runs
     model/               the shared data types: documents, log entries, deployments
     persistence/         the document cache, checkpoints and snapshots
     messages/            messages between nodes, and the `ReadyBuilder`

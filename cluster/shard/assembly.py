@@ -35,6 +35,7 @@ from cluster.shard.reads.reader import Reader, ReaderDependencies
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 from cluster.shard.replica import ShardReplica
 from cluster.shard.request_tracker import TrackerDependencies
+from cluster.shard.scheduling.read_scheduler import ReadScheduler
 from cluster.shardmap.map import Shard
 from cluster.storage.engine import Engine
 from cluster.storage.history import HistoryStore
@@ -174,7 +175,8 @@ def open_replica(
     voters = _Voters(raft, members, around.programs.compilations, around.files)
     applier = Applier(shard.shard, cache, history, around.applier, around.on_failure, AppliedDigest(applied))
     cache.observer = applier
-    fanout = Fanout(applier, shard.shard, around.crowds, around.reader.work)
+    cache.reads = ReadScheduler(around.tracker.scheduler, shard.shard)
+    fanout = Fanout(applier, shard.shard, around.crowds, around.reader.work, cache.reads)
     # In a restored cluster, histories start at a base backup.
     begins_late = around.metadata.settings.cuts_history or raft.configuration.recovered
     if begins_late and shard.shard != SYSTEM_SHARD:  # its history is the audit trail of metadata changes

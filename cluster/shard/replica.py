@@ -297,7 +297,7 @@ class ShardReplica:
     @property
     def wakes_ms(self) -> float:
         """The time on this node's clock at which `step` next has work, even without input."""
-        wakes_ms = min(self.deadline_ms, self.request_tracker.deadline_ms)
+        wakes_ms = min(self.deadline_ms, self.request_tracker.deadline_ms, self.fanout.reads.deadline_ms)
         return wakes_ms if self.cache.totals is None else min(wakes_ms, self.cache.totals.deadline_ms)
 
     @property
@@ -397,10 +397,10 @@ class ShardReplica:
             self.handle(Deadline(), now_ms, turn)
         if self.cache.totals is not None and (self.cache.totals.busy or now_ms >= self.cache.totals.deadline_ms):
             self._count_on(self.cache.totals, now_ms, turn)
+        self.fanout.reads.wake()
         self.request_tracker.take(now_ms, wall_ms, turn)
         self._note_damage(turn)
-        if self.fanout.owes:
-            self.fanout.serve_answered(turn)
+        self.request_tracker.order_replies(turn)
         self.request_tracker.ask(now_ms, turn)
 
     def _count_on(self, totals: Totals, now_ms: float, turn: ReadyBuilder) -> None:
@@ -569,6 +569,7 @@ class ShardReplica:
         self.health = self.health.after(HealthEvent.STOPPED)
         self._files.replica_left = self._files.has_news = True
         self.request_tracker.answer_all(turn)
+        self.fanout.reads.clear()
         if self.archive is not None:
             self.archive.release()
 
@@ -591,12 +592,13 @@ class ShardReplica:
         self.request_tracker.clock.raise_to(self.applier.now_ms, now_ms)
         self.fanout.flush(turn, expired)
         if self.fanout.unfinished:
+            self.request_tracker.order_replies(turn)
             return
         if self.health.may_lead:
             self.request_tracker.answer_reads(self.applied, now_ms, turn, expired, clock)
-            self._note_damage(turn)
-        if self.fanout.owes:
-            self.fanout.serve_answered(turn)
+        self.request_tracker.run_deferred(turn)
+        self._note_damage(turn)
+        self.request_tracker.order_replies(turn)
         begins = (
             self.leads and self.request_tracker.led_term is None and self.applied == self.raft.applied_index
         )  # not during a replay
@@ -670,7 +672,7 @@ class ShardReplica:
         return self.cache.housekeep(now_ms, self.applied, turn.batch, self.fanout.documents, cut, expired, has_room=has_room)
 
     def metadata_changed(self, isolated: list[Isolated]) -> bool:
-        """Resume apply after a deployment or an isolation, which may have unblocked it. Return whether it was blocked.
+        """Resume apply after a deployment or an isolation, which may have unblocked it. Return whether a step is due.
 
         isolated: the commands that were isolated through the system document, as in releases before 0.4. A replica that ran one
         has a state that no other replica will reach, so its state is replaced.
@@ -684,7 +686,7 @@ class ShardReplica:
             self.retry_apply()
         elif waited:
             self.health = self.health.after(HealthEvent.DECISIONS_CHANGED)
-        return waited
+        return self.request_tracker.end_backoffs() or waited
 
     def retry_apply(self) -> bool:
         """Resume a stalled apply, because its code or documents may have arrived. Return whether it was stalled."""

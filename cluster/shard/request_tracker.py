@@ -9,12 +9,10 @@ Invariant: every operation receives exactly one response. An operation that is r
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from itertools import islice
 from typing import TYPE_CHECKING
 
-from cluster.documents.canonical_json import SMALL_BYTES
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
     ClusterError,
@@ -26,7 +24,7 @@ from cluster.errors import (
     StorageFull,
     Unavailable,
 )
-from cluster.ids import SYSTEM_SHARD, LogIndex, NodeId, Term
+from cluster.ids import SYSTEM_SHARD, LogIndex, Name, NodeId, Term
 from cluster.raft.effects import Effects
 from cluster.raft.events import Propose, Read
 from cluster.session.failures import failure_of
@@ -35,12 +33,10 @@ from cluster.shard.apply.applier import Applier
 from cluster.shard.messages.ready import ITSELF, NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
-from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
-from cluster.shard.persistence.cache import TOUCHED_AT_ONCE
-from cluster.shard.proposals.admission import Admission
+from cluster.shard.proposals.admission import RETRY_MS_MAX, Admission, Taken
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.asks import Asks, Progress, QueueName
 from cluster.shard.proposals.batcher import Batcher
@@ -51,10 +47,14 @@ from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.reads.connections import has_connections
 from cluster.shard.reads.create_on_use import Creations
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.reader import READS_AT_ONCE, Reader, Unanswered, WaitingReads
+from cluster.shard.reads.reader import READS_AT_ONCE, READS_WAITING_MAX, Reader, Unanswered, WaitingReads
 from cluster.shard.reads.totals import SOON
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.refusals import redirect, refuse, refuse_all, silent_gateway
+from cluster.shard.scheduling.handler_costs import IDLE_MS
+from cluster.shard.scheduling.permits import NEXT_ENTRY, Job, Permits, Wait
+from cluster.shard.scheduling.read_scheduler import VIEWS
+from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.slewed_clock import SlewedClock
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ class TrackerDependencies:
 
     metadata: MetadataCache
     usage: Usage
-    shares: FairShareAccounting
+    scheduler: Scheduler
     traces: Traces
 
 
@@ -100,6 +100,7 @@ class RequestTracker:
     """
 
     __slots__ = (
+        "_answered",
         "_applier",
         "_arrived",
         "_asks",
@@ -146,6 +147,8 @@ class RequestTracker:
         """Closed streams that may still have operations in `_arrived`. Their watches are not opened."""
         self._in_hand: list[Waiting] = NO_ITEMS
         """The operations that were being processed, and so were in no queue, when an unexpected exception was raised."""
+        self._answered: list[Proposed] = NO_ITEMS
+        """The entries applied in this turn, if the shard has viewers."""
         self._proposals = NOTHING_PROPOSED
         self._moved_at = 0
         """The index of this leader's last entry that offloads or reloads documents. It outlasts `answer_all` and a
@@ -166,7 +169,8 @@ class RequestTracker:
 
         This is the fast path: it holds for most replicas after most events, and the node core then skips the checks below.
         """
-        return not (self._arrived or self._reads or self._creations) and self._fanout.at_rest and self._proposes_nothing
+        idle = not (self._arrived or self._reads or self._creations)
+        return idle and self._fanout.at_rest and self._fanout.reads.at_rest and self._proposes_nothing
 
     @property
     def _proposes_nothing(self) -> bool:
@@ -255,7 +259,7 @@ class RequestTracker:
 
     def answerable(self, applied: LogIndex) -> bool:
         """Whether `answer_reads` has work."""
-        return self._fanout.unserved or self._reads.answerable(applied)
+        return self._fanout.unserved or self._reads.answerable(applied) or self._fanout.reads.runnable
 
     @property
     def _index_unread(self) -> bool:
@@ -370,6 +374,8 @@ class RequestTracker:
         time_ms = self.clock.read(now_ms, wall_ms)
         something_due = False
         if not self._proposes_nothing:
+            if self._admission is not None:
+                self._admission.wake(now_ms)
             if self._asks is not None and self._asks.due_ms <= time_ms:
                 self._asks.tick(time_ms, turn)
             something_due = (
@@ -468,8 +474,7 @@ class RequestTracker:
                 unanswered = Unanswered()
                 self._reader.run(stream, operation, turn, now_ms, unanswered)
                 self._await_records(unanswered.shelved, turn)
-                if unanswered.begun:
-                    self.submit(stream, [operation])  # the next step continues with the next slice
+                self._defer_reads(unanswered.deferred, turn)
             else:
                 refuse(stream, operation, Unavailable("this replica's state is damaged", retry_after_ms=100), turn)
         elif not self._replica.serves:
@@ -507,67 +512,82 @@ class RequestTracker:
         """Propose the new client commands together with the leader's own commands that are due."""
         refusal = self._refusal()
         if refusal is not None:
-            refuse_all([*self._take_waiting(), *arrived], refusal, turn)
-            self._release_reads(NO_ITEMS)
+            self._refuse_waiting(refusal, now_ms, turn)
+            refuse_all(arrived, refusal, turn)
+            self._reads.release_all()
             return
-        admitted = self._admit(arrived, now_ms, turn)
+        time_ms = self.clock.keep(now_ms, wall_ms)
+        jobs, admitted = self._admit(self._new_jobs(now_ms, time_ms, turn), arrived, now_ms, turn)
         try:
-            self._propose_admitted(admitted, now_ms, wall_ms, turn)
+            self._propose_admitted(jobs, admitted, now_ms, time_ms, turn)
         except Exception:
             self._note_in_hand(admitted)
             raise
 
+    def _new_jobs(self, now_ms: float, time_ms: int, turn: ReadyBuilder) -> list[Job]:
+        """Collect the background commands that are due."""
+        cache, leader_tasks = self._batcher.cache, self.leader_tasks
+        assert leader_tasks is not None, "only a leader proposes"
+        if self._index_unread:
+            if has_connections(cache):
+                self._reader.get_connections()
+            leader_tasks.begin_waiting()
+        for name in cache.next_touched if cache.touched else ():
+            if (live := cache.peek(*name)) is not None:
+                self._note(live, leader_tasks, turn)
+        jobs = leader_tasks.take(now_ms, time_ms)
+        if self._reader.connections is not None:
+            jobs += [Job(command, number) for command, number in self._reader.connections.take(now_ms)]
+        if cache.touched:
+            checked = cache.next_touched
+            jobs = self._batcher.upgrade_jobs() + jobs
+            self._release_reads(checked)
+        if jobs and (permits := self._get_permits()) is not None:
+            for job in jobs:
+                permits.made(job.command, now_ms)
+        return jobs
+
     def _propose_admitted(
-        self, arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, wall_ms: int, turn: ReadyBuilder
+        self, jobs: list[Job], arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, time_ms: int, turn: ReadyBuilder
     ) -> None:
-        time_ms = self.clock.keep(now_ms, wall_ms)
-        own_commands: list[tuple[LogCommand, int]] = NO_ITEMS
-        if self.leader_tasks is not None:
-            if self._index_unread:
-                if has_connections(self._batcher.cache):
-                    self._reader.get_connections()
-                self.leader_tasks.begin_waiting()
-            for name in self._batcher.cache.next_touched:
-                live = self._batcher.cache.peek(*name)
-                if live is not None:
-                    self._note(live, self.leader_tasks, turn)
-            own_commands = [(made, 0) for made in self.leader_tasks.take(now_ms, time_ms)]
-            if self._reader.connections is not None:
-                own_commands += self._reader.connections.take(now_ms)
+        permits = self._get_permits()
+        grant = None if permits is None else permits.begin(now_ms)
         shelving = self.cold_storage.take() if self.cold_storage is not None else NO_ITEMS
-        causes = self.leader_tasks.causes if own_commands and self.leader_tasks is not None else NO_ITEMS
-        made = self._batcher.make_entries(arrived, time_ms, turn, own_commands, causes)
+        made = self._batcher.make_entries(arrived, time_ms, turn, jobs, permits)
         entries = made.entries
         if shelving:  # last, so that a command for one of its documents cancels the offload instead of meeting the stub
             entries.append(self._batcher.entry_of(shelving, time_ms))
         self._await_records(made.shelved, turn)
-        if made.left and self._admission is not None:
-            self._admission.put_back(made.left, now_ms)
+        admission = self._get_admission() if made.waiting or made.jobs_left else self._admission
+        if admission is not None and (made.left or made.waiting or made.jobs_left or jobs):
+            admission.put_back(made.left, now_ms, made.jobs_left)
+            admission.postpone(made.waiting, now_ms)
         elif made.left:
             self._arrived = made.left + self._arrived
         for asker, wrong in made.refused:
             self._await_confirmation(asker, wrong, turn)
+        if jobs:
+            self._release_reads([(job.command.space, job.command.key) for job in jobs])
         if not entries:
             self._release_reads(NO_ITEMS)
             return
         effects = self._replica.handle(Propose([payload for payload, _, _ in entries]), now_ms, turn)
         ticket = effects.ticket
         if ticket is None:
-            failure = failure_of(effects.refusal or self._not_leader())
+            if permits is not None and grant is not None:
+                permits.finish(grant, applied=False)
+            refusal = effects.refusal or self._not_leader()
+            failure = failure_of(refusal)
             for _, origins, commands in entries:
-                self._batcher.refused(commands)
-                self._release_reads(commands)
-                for leader_task in self.leader_tasks or ():
-                    leader_task.refused(commands, now_ms)
-                if self._reader.connections is not None:
-                    self._reader.connections.refused(commands, now_ms, turn)
-                if self.cold_storage is not None:
-                    self._try_again(self.cold_storage.concluded(commands))
+                self._tell_refused(commands, now_ms, turn)
                 for stream, operation in origins:
                     turn.reply(stream, Reply(operation, 0, 0, b"", failure))
+            self._refuse_waiting(refusal, now_ms, turn)
             return
-        for place, (_, origins, commands) in enumerate(entries):
-            self._note_proposed(Proposed(LogIndex(ticket.first + place), ticket.term, origins, commands))
+        for index, (_, origins, commands) in enumerate(entries, ticket.first):
+            self._note_proposed(
+                Proposed(LogIndex(index), ticket.term, origins, commands, grant if index == ticket.last else None)
+            )
         if shelving:
             self._moved_at = ticket.last
         if self._admission is not None:
@@ -577,38 +597,100 @@ class RequestTracker:
             places = self._replica.raft.configuration.places
             traces.proposed(self._replica.id, ticket, [commands for _, _, commands in entries], [node for _, node in places])
 
+    def _refuse_waiting(self, error: ClusterError, now_ms: float, turn: ReadyBuilder) -> None:
+        """Empty the admission queue, because nothing can be proposed for now."""
+        jobs, waiting = self._take_waiting()
+        self._withdraw([job.command for job in jobs], now_ms, turn)
+        refuse_all(waiting, error, turn)
+
+    def _withdraw(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
+        """Return queued background commands to the tasks that made them."""
+        if (permits := self._proposals.permits) is not None:
+            for command in commands:
+                permits.dequeued(command)
+        if commands:
+            self._tell_refused(commands, now_ms, turn)
+
+    def _tell_refused(self, commands: list[LogCommand], now_ms: float, turn: ReadyBuilder) -> None:
+        """Notify everything that waits for these commands that they will not be logged."""
+        self._batcher.refused(commands)
+        self._release_reads([(command.space, command.key) for command in commands])
+        for leader_task in self.leader_tasks or ():
+            leader_task.refused(commands, now_ms)
+        if self._reader.connections is not None:
+            self._reader.connections.refused(commands, now_ms, turn)
+        if self.cold_storage is not None:
+            self._try_again(self.cold_storage.concluded(commands))
+
     def _admit(
-        self, arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, turn: ReadyBuilder
-    ) -> list[tuple[StreamKey, list[Operation]]]:
+        self, jobs: list[Job], arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, turn: ReadyBuilder
+    ) -> Taken:
         """Return the commands to propose now. The others are queued, or rejected if they would wait too long."""
         admission = self._admission
         if admission is None or admission.calm(now_ms):
-            few = len(arrived) <= FEW and sum([len(operations) for _, operations in arrived]) <= FEW
+            few = len(arrived) <= FEW and len(jobs) + sum([len(operations) for _, operations in arrived]) <= FEW
             if few or self._replica.id == SYSTEM_SHARD:
-                return arrived
+                return Taken(jobs, arrived)
             admission = self._get_admission()
-        admission.wake(now_ms)
         if admission.lets_through(arrived, self._replica.applied):
-            return arrived
-        admission.add(arrived, now_ms)
+            return Taken(jobs, arrived)
+        admission.add(arrived, now_ms, jobs)
         for stream, operation, retry_after_ms in admission.refuse(now_ms):
             error = Overloaded("too many commands are queued", retry_after_ms=retry_after_ms, bound="wait_ms_max")
             refuse(stream, operation, error, turn)
-        return admission.take(now_ms) if admission.ready(self._replica.applied) else NO_ITEMS
+        if not admission.ready(self._replica.applied):
+            return Taken(NO_ITEMS, NO_ITEMS)
+        jobs, arrived = admission.take(now_ms)
+        if jobs and (stale := self._stale(jobs)):
+            self._withdraw([job.command for job in stale], now_ms, turn)
+            jobs = [job for job in jobs if job not in stale]
+        return Taken(jobs, arrived)
+
+    def _stale(self, jobs: list[Job]) -> dict[Job, None]:
+        """Return the queued background commands that would no longer be made."""
+        held, alarms = self._batcher.cache.held, self.leader_tasks and self.leader_tasks.find(Alarms)
+        assert alarms is not None, "a leader always runs this task"
+        return {job: None for job in jobs if (job.command.space, job.command.key) in held or alarms.is_stale(job.command)}
 
     def _get_admission(self) -> Admission:
         proposals = self._get_proposals()
         if proposals.admission is None:
-            proposals.admission = Admission(self._shared.shares)
+            proposals.admission = Admission(self._shared.scheduler, self._replica.id)
         return proposals.admission
 
-    def _take_waiting(self) -> list[tuple[StreamKey, list[Operation]]]:
+    def _get_permits(self) -> Permits | None:
+        """Return the shard's permits, creating them on first use. The system shard runs no author code, and has none."""
+        if self._proposals.permits is None and self._replica.id != SYSTEM_SHARD:
+            self._get_proposals().permits = Permits(self._shared.scheduler, self._replica.id, self._viewers_wait)
+        return self._proposals.permits
+
+    def _backlog(self, space: str) -> int:
+        """See `Alarms`."""
+        return 0 if self._proposals.permits is None else self._proposals.permits.backlog[space]
+
+    def _viewers_wait(self, name: Name) -> Wait | None:
+        """Return what a document's next commands must wait for, so that they do not interrupt a deferred round of deltas."""
+        if name not in self._fanout.documents:
+            return None
+        if self._fanout.lags(name):
+            return Wait(name)
+        if self._fanout.is_slow(name) and self._proposals.has_commands(name):
+            return Wait(NEXT_ENTRY, self._shared.scheduler.clock() + IDLE_MS)
+        return None
+
+    def _take_waiting(self) -> Taken:
         """Remove and return the commands that admission control has queued."""
         admission = self._admission
         if admission is None:
-            return NO_ITEMS
+            return Taken(NO_ITEMS, NO_ITEMS)
         self._proposals.admission = None
         return admission.take_all()
+
+    def end_backoffs(self) -> bool:
+        """Retry the commands and views that are backing off, after a deployment. Return whether any may be waiting."""
+        if self._admission is not None:
+            self._admission.end_backoffs()
+        return self._fanout.reads.end_backoffs() or self._has_turn
 
     def _refusal(self) -> ClusterError | None:
         """Return the error that prevents this replica from proposing now, or None if it can propose."""
@@ -645,7 +727,8 @@ class RequestTracker:
         proposed = self._proposals.at(index)
         assert proposed is None or proposed.term == term, "the committed entry must be the one that this leader proposed"
         if proposed is not None:
-            self._shared.shares.began_ms = self._shared.shares.clock()
+            shares = self._shared.scheduler.shares
+            shares.began_ms = shares.clock()
         return proposed
 
     def applied(self, proposed: Proposed, turn: ReadyBuilder) -> None:
@@ -653,7 +736,10 @@ class RequestTracker:
         self._proposals.applied(proposed)
         self._account_for(proposed.commands)
         self._batcher.forget_creations(proposed.commands)
-        self._release_reads(proposed.commands)
+        if self._reads.held:
+            self._release_reads([(command.space, command.key) for command in proposed.commands])
+        if self._fanout.documents:
+            self._answered = [*self._answered, proposed]
         replies = turn.replies.pop(NOBODY, NO_ITEMS)
         if self._creations is not None:
             self._serve_created(replies, turn)
@@ -667,7 +753,7 @@ class RequestTracker:
 
     def _account_for(self, commands: list[LogCommand]) -> None:
         """Charge the time spent on the applied commands to their senders."""
-        shares, admission = self._shared.shares, self._admission
+        shares, admission = self._shared.scheduler.shares, self._admission
         now_ms = shares.clock()
         took_ms = now_ms - shares.began_ms
         quick = took_ms < QUICK_MS and len(commands) <= FEW and (admission is None or admission.calm(now_ms))
@@ -688,7 +774,8 @@ class RequestTracker:
 
     def _new_leader_tasks(self) -> LeaderTasks:
         cache, upgrades = self._batcher.cache, self._batcher.upgrades
-        alarms = Alarms(cache, self._shared.metadata, self._batcher.programs, self._shared.usage, self._fanout, upgrades)
+        shared = self._shared
+        alarms = Alarms(cache, shared.metadata, self._batcher.programs, shared.usage, self._fanout, upgrades, self._backlog)
         return LeaderTasks(cache, self._replica.raft.term, alarms)
 
     def _note(self, live: LiveDocument, leader_tasks: LeaderTasks, turn: ReadyBuilder) -> None:
@@ -707,11 +794,12 @@ class RequestTracker:
         return self.cold_storage
 
     def is_used(self, name: tuple[str, str], since_ms: float) -> bool:
-        """Whether a document is watched, subscribed to or held, or was used after `since_ms` on this node's clock."""
+        """Whether a document is watched, subscribed to or held, has queued jobs, or was used after `since_ms`."""
         cache, live = self._batcher.cache, self._batcher.cache.peek(*name)
         if live is not None and (live.touched_ms > since_ms or live.first_unsaved):
             return True
-        return name in cache.held or self._fanout.shows(name)
+        permits = self._proposals.permits
+        return name in cache.held or self._fanout.shows(name) or (permits is not None and name in permits.jobs)
 
     def refuse_shelved(self, names: list[tuple[str, str]], error: ClusterError, turn: ReadyBuilder) -> None:
         """Fail the operations that are waiting for these cold documents, which cannot be loaded now."""
@@ -744,7 +832,7 @@ class RequestTracker:
         again = [(stream, [operation]) for stream, operation in waited]
         if again and self._admission is not None:
             commands = [asked for asked in again if asked[1][0].kind in COMMAND_KINDS]
-            self._admission.put_back(commands, self._shared.shares.clock())
+            self._admission.put_back(commands, self._shared.scheduler.shares.clock())
             again = [asked for asked in again if asked[1][0].kind not in COMMAND_KINDS]
         if again:
             self._arrived, self._only_commands = [*again, *self._arrived], False
@@ -798,7 +886,7 @@ class RequestTracker:
         if not moved:
             return
         cache, term = self._batcher.cache, self.led_term
-        arrived, self._arrived = [*self._take_waiting(), *self._arrived], NO_ITEMS
+        arrived, self._arrived = [*self._take_waiting().arrived, *self._arrived], NO_ITEMS
         self.answer_all(turn)
         for stream, operations in arrived:
             here = [each for each in operations if not each.key or cache.owns(each.space, each.key)]
@@ -890,22 +978,82 @@ class RequestTracker:
         reader = self._reader
         for answered, (stream, operation) in enumerate(reads, 1):
             if operation.kind in COMMAND_KINDS:
-                refusal = self._batcher.refusal_of(operation)
-                if refusal is not None and stream == NOBODY:
-                    self._serve_created([refusal], turn)
-                elif refusal is not None:
-                    turn.reply(stream, refusal)
-                else:
-                    self.submit(stream, [operation])
-                if len(operation.payload) >= SMALL_BYTES and expired():
-                    return answered
-                continue
-            reader.run(stream, operation, turn, now_ms, unanswered)
+                self._reject(stream, operation, turn, unanswered)
+            else:
+                reader.run(stream, operation, turn, now_ms, unanswered)
             if unanswered.met_large:
                 unanswered.met_large = False
                 if expired():
                     return answered
         return len(reads)
+
+    def _reject(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, unanswered: Unanswered) -> None:
+        """Reject an invalid command, or resubmit it if it has become valid. The reply depends on the document's gate."""
+        name, reads, unanswered.met_large = (operation.space, operation.key), self._fanout.reads, True
+        if not reads.start(name):
+            unanswered.deferred.append((stream, operation))
+            return
+        refusal = self._batcher.refusal_of(operation)
+        reads.stop(name, operation.principal)
+        if refusal is not None and stream == NOBODY:
+            self._serve_created([refusal], turn)
+        elif refusal is not None:
+            turn.reply(stream, refusal)
+        else:
+            self.submit(stream, [operation])
+
+    def _defer_reads(self, reads: list[Waiting], turn: ReadyBuilder) -> None:
+        """Queue reads as a task of their document. Reject those that would wait too long."""
+        for stream, operation in reads:
+            name = (operation.space, operation.key)
+            ahead = self._reads.deferred_of(name)
+            wait_ms = ahead * self._shared.scheduler.expected_read_ms(name, VIEWS)
+            if wait_ms > RETRY_MS_MAX or ahead >= READS_WAITING_MAX // 2 or len(self._reads) >= READS_WAITING_MAX:
+                self._cancelled(stream, operation)
+                error = Overloaded("too many reads of this document are queued", retry_after_ms=1_000, bound="read_wait_ms_max")
+                refuse(stream, operation, error, turn)
+            else:
+                self._reads.defer((stream, operation))
+                self._fanout.reads.defer(name, self._answer_deferred)
+
+    def _answer_deferred(self, name: Name, turn: ReadyBuilder) -> bool:
+        """Answer a document's oldest deferred read. See `read_scheduler.Task`."""
+        reads, unanswered = self._reads.next_deferred(name), Unanswered()
+        if self._replica.health.may_read:
+            self._answer_some(reads, turn, self._shared.scheduler.clock(), lambda: False, unanswered)
+            self._fanout.end_batch()
+            self._keep_waiting(unanswered, turn)
+        else:
+            redirect(reads, "", turn)
+        return self._reads.deferred_of(name) > 0
+
+    def order_replies(self, turn: ReadyBuilder) -> None:
+        """Keep this turn's replies from overtaking deltas: send the deltas now, or else hold the replies back."""
+        fanout = self._fanout
+        if fanout.owes:
+            fanout.serve_answered(turn)
+        if fanout.deferred:
+            waiting: dict[tuple[Name, StreamKey], set[int]] = {}
+            commands = [
+                ((command.space, command.key), *origin)
+                for proposed in self._answered
+                for command, origin in zip(proposed.commands, proposed.origins, strict=True)
+            ]
+            for name, stream, operation in (*commands, *self._reader.answered):
+                if name in fanout.deferred:
+                    waiting.setdefault((name, stream), set()).add(operation)
+            for (name, stream), operations in waiting.items():
+                fanout.withhold(name, stream, operations, turn)
+        self._answered = self._reader.answered = NO_ITEMS
+
+    def run_deferred(self, turn: ReadyBuilder) -> None:
+        """Give the read-only code that the scheduler has queued one time slice."""
+        fanout = self._fanout
+        fanout.reads.run(turn, caught_up=not self._reads.answerable(self._replica.applied))
+        caught_up, fanout.caught_up = fanout.caught_up, NO_ITEMS
+        if caught_up and self._admission is not None:
+            for name in caught_up:
+                self._admission.viewers_served(name)
 
     def _answer_by_lease(
         self, reads: list[Waiting], now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool], clock: Callable[[], float]
@@ -932,23 +1080,16 @@ class RequestTracker:
         """Rerun all held reads, because the condition that they were waiting for has been met."""
         self._reads.release_all()
 
-    def _release_reads(self, commands: list[LogCommand]) -> None:
-        """Rerun the reads that were waiting for the documents of these commands, which have been applied or rejected.
-
-        The commands include upgrades. Other held documents may never get an upgrade, so a few of their reads are rerun too, and
-        all of them once the leader has checked every recently used document.
-        """
-        held = self._reads.held
-        if held and self._batcher.cache.touched:
-            upgraded = [(command.space, command.key) for command in commands]
-            self._reads.release([*islice(held, TOUCHED_AT_ONCE), *upgraded])
-        elif held:
+    def _release_reads(self, names: Iterable[Name]) -> None:
+        """Rerun the held reads of these documents, unless their upgrade is still to come. Rerun all once none is pending."""
+        if self._reads.held and self._batcher.upgrades_pending:
+            self._reads.release([name for name in names if not self._batcher.is_upgrading(name)])
+        elif self._reads.held:
             self._reads.release_all()
 
     def _keep_waiting(self, unanswered: Unanswered, turn: ReadyBuilder) -> None:
-        """Queue the reads that must wait for their document to be upgraded, loaded from the archive or created."""
-        if unanswered.begun:
-            self._reads.go_on(unanswered.begun)
+        """Queue the reads that must wait for the scheduler, or for their document to be upgraded, loaded or created."""
+        self._defer_reads(unanswered.deferred, turn)
         if unanswered.outdated:
             self._reads.hold(unanswered.outdated)
         self._await_records(unanswered.shelved, turn)
@@ -1001,12 +1142,13 @@ class RequestTracker:
         """Fail all waiting operations, because this replica can no longer learn their outcomes."""
         self._batcher.reset()
         self._proposals.lose(turn)
+        self._proposals.permits = None
         if self.leader_tasks is not None:
             self.leader_tasks = self._new_leader_tasks()  # it is still the leader, and may serve again
         if self._asks is not None:
             self._asks.end(failure_of(self._not_leader()), turn)
             self._asks = None
-        arrived, self._arrived = [*self._take_waiting(), *self._arrived], NO_ITEMS
+        arrived, self._arrived = [*self._take_waiting().arrived, *self._arrived], NO_ITEMS
         never_taken = [(asker, [asked for asked in operations if asked.kind != Kind.UNWATCH]) for asker, operations in arrived]
         refuse_all(never_taken, self._not_leader(), turn)
         redirect(self._take_reads(), self._replica.leader_node or "", turn)
@@ -1021,7 +1163,7 @@ class RequestTracker:
             self._reader.connections = None
             if self.led_term is not None:
                 self._reader.get_connections()  # it is still the leader, and resumes when it may serve
-        if len(self._fanout):
+        if len(self._fanout) or self._fanout.deferred:
             self._fanout.end_all(self._not_leader(), turn)
 
     def _note_in_hand(self, arrived: list[tuple[StreamKey, list[Operation]]]) -> None:
@@ -1031,6 +1173,7 @@ class RequestTracker:
         """Fail all waiting operations after an unexpected exception, including those that the exception interrupted."""
         self.stop_leading()
         self.answer_all(turn)
+        self._fanout.reads.clear()
         answered = {(stream, reply.id) for stream, replies in turn.replies.items() for reply in replies}
         for stream, operation in self._in_hand:
             if operation.kind != Kind.UNWATCH and (stream, operation.id) not in answered:

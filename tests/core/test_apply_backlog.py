@@ -16,6 +16,7 @@ def test_commands_that_arrive_while_apply_lags_share_an_entry(nodes):
     world, client = tallies("one", nodes=nodes, shards=1)
     core = world.leader("one").core
     replica = core.replicas[world.shard_of("one")]
+    world.leader("one").skip_slow_start("add")
     before, sent = replica.raft.last_index, []
     with patch.object(core, "_apply_waiting", lambda now_ms: None):
         for _ in range(UNAPPLIED_MAX + 5):

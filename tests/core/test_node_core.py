@@ -408,6 +408,7 @@ def test_commands_gather_into_one_entry_while_the_last_one_is_on_its_way() -> No
     leader = world.leader("a")
     inside = world.client(leader.name)
     replica = leader.core.replicas[leader.core.router.shard_of("tally", "a")]
+    leader.skip_slow_start("add")
     world.sync_ms = lambda: 40.0
     first = replica.raft.last_index
     ids = []

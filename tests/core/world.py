@@ -241,6 +241,11 @@ class SimulatedNode:
         rows[kind] = row._replace(handle=lambda peer, item, now: which(item) or row.handle(peer, item, now))
 
     @property
+    def skip_slow_start(self, *channels: str) -> None:
+        """Let any number of these messages to tallies be in flight, as after many cheap ones."""
+        for channel in channels:
+            self.core.scheduler.cost_of(("tally", Kind.SEND.value, channel)).window = 1_000
+
     def unsynced_batches(self) -> int:
         return self.engine.unsynced_batches
 

@@ -32,7 +32,6 @@ from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
-from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
@@ -40,6 +39,7 @@ from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import SYSTEM_CODE, bundle_hash
 from cluster.storage.bundles import BundleStore
 from cluster.storage.engine import Batch
@@ -71,7 +71,7 @@ class Shard:
         self._cache = DocumentCache(records, programs, Files(engine), records.generation, bytes_max=1 << 30, checkpoints=True)
         history = HistoryStore(engine, shard)
         shared = ApplierDependencies(
-            metadata, programs, usage, RecentWork(), FairShareAccounting(), Traces(NodeId("n1")), marker, b"", {}
+            metadata, programs, usage, RecentWork(), Scheduler(), Traces(NodeId("n1")), marker, b"", {}
         )
         self._applier = Applier(shard, self._cache, history, shared, print, AppliedDigest(LogIndex(0)))
         self._index = 0

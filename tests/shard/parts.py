@@ -23,7 +23,6 @@ from cluster.shard.model.digest import AppliedDigest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import SEMANTICS, CommandKind, Entry, LogCommand, encode_entry
 from cluster.shard.model.failures import HandlerFailure
-from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.files import Files
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
@@ -37,6 +36,7 @@ from cluster.shard.proposals.uploaded_files import UploadedFiles
 from cluster.shard.reads.connections import GRACE_MS
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.reader import Reader, ReaderDependencies, Unanswered
+from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import SYSTEM_CODE, SystemProgram, bundle_hash
 from cluster.storage.bundles import BundleStore
 from cluster.storage.engine import Batch
@@ -94,12 +94,10 @@ class Parts:
         self.failures: list[HandlerFailure] = []
         metadata, programs, work = self.metadata, self.programs, RecentWork()
         uploaded_files = partial(UploadedFiles, self.files, Uploads(self.files), self.usage, metadata.settings)
-        applying = ApplierDependencies(
-            metadata, programs, self.usage, work, FairShareAccounting(), self.traces, Marker(), b"", {}
-        )
+        applying = ApplierDependencies(metadata, programs, self.usage, work, Scheduler(), self.traces, Marker(), b"", {})
         reading = ReaderDependencies(metadata, programs, work, uploaded_files, GRACE_MS, float)
         batching = BatcherDependencies(
-            metadata, programs, self.usage, self.traces, uploaded_files, bytes, self.failures.append, float
+            metadata, programs, self.usage, self.traces, uploaded_files, bytes, self.failures.append, Scheduler()
         )
         self.applier = Applier(SHARD, self.cache, self.history, applying, self.failures.append, AppliedDigest(LogIndex(0)))
         self.fanout = Fanout()
@@ -190,7 +188,7 @@ class Parts:
     def make_entries(self, *operations: Operation) -> tuple[list[Reply], list[list[LogCommand]]]:
         """Refusals, and the commands of each entry."""
         turn = ReadyBuilder()
-        made = self.batcher.make_entries([(STREAM, list(operations))], self.now_ms, turn)
+        made = self.batcher.make_entries([(STREAM, list(operations))], self.now_ms, turn, self.batcher.upgrade_jobs())
         answers = [self.batcher.refusal_of(operation) for _, operation in made.refused]
         replies = turn.replies.get(STREAM, []) + [reply for reply in answers if reply]
         return replies, [commands for _, _, commands in made.entries]

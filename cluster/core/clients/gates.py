@@ -9,6 +9,7 @@ from cluster.documents.runtime import Verdict
 from cluster.ids import DocumentId, Principal
 from cluster.shard.model.failures import OnFailure, record_failure
 from cluster.shard.model.usage import Usage
+from cluster.shard.scheduling.scheduler import Scheduler
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,13 +19,15 @@ class StatelessGates:
     time_ms: returns the cluster time.
     """
 
+    scheduler: Scheduler
     usage: Usage
     on_failure: OnFailure
     time_ms: Callable[[], int]
 
     def admits(self, gate: Callable[[Principal], Verdict], space: str, caller: str) -> bool:
-        """Whether a gate of `space` admits `caller`."""
-        verdict = gate(Principal.parse(caller))
+        """Whether a gate of `space` admits `caller`. Raises Overloaded."""
+        with self.scheduler.inline(space):
+            verdict = gate(Principal.parse(caller))
         if verdict.steps:
             self.usage.charge_read(space, "", caller, verdict.steps)
         if verdict.failure is not None:

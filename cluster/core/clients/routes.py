@@ -155,7 +155,7 @@ class Routes:
             self._turn.complete = len(self._turn.batch.operations)
             try:
                 replica.fanout.grant(stream, watch, credit_bytes, self._turn)
-                if replica.fanout.unserved:  # the viewer's row policies may be slow
+                if replica.fanout.unserved or replica.fanout.deferred:
                     self._schedule.look_at(replica)
             except Exception as error:
                 self._contain(replica, error)

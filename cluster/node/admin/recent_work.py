@@ -112,7 +112,7 @@ def _failures(context: AdminContext, wall_ms: float, *, sees_names: bool) -> Ite
 
 def _backing_off(core: NodeCore, *, sees_names: bool) -> Iterator[tuple[Name, Row]]:
     """Yield the documents that are backing off, those with the most failures first."""
-    for each in sorted(core.shares.backoffs.current(core.shares.clock()), key=lambda each: -each.failures):
+    for each in sorted(core.scheduler.backoffs.current(core.scheduler.clock()), key=lambda each: -each.failures):
         cause = each.cause if sees_names else ""
         yield each.document, {"cause": cause, "failures": each.failures, "delay_ms": math.ceil(each.delay_ms)}
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from cluster.ids import LogIndex, ShardId
+from cluster.ids import LogIndex, Name, ShardId
 from cluster.session.operations import Reply
 from cluster.shard.apply.answers import Origin
 from cluster.shard.model.document import LiveDocument, Ran
@@ -31,6 +31,7 @@ class Task(Struct):
     the position after which those rows start.
     refused_here: whether this replica rejected a command that other replicas may run, because this replica's copy of the
     document is frozen or differs from the majority's.
+    spent_ms: how long each document's code has run.
     offset: the offset of the command that is running or ran last.
     """
 
@@ -49,6 +50,7 @@ class Task(Struct):
     rows: list[tuple[LiveDocument, Ran]] = []
     due: list[LiveDocument] = []
     overruled: list[tuple[LiveDocument, tuple[int, int]]] = []
+    spent_ms: dict[Name, float] = {}
     refused_here: bool = False
     offset: int | None = None
 

@@ -20,7 +20,6 @@ usage            metered usage, and the balances of spaces
 recent_work      which documents and clients have recently used this node's time
 fair_shares      decaying CPU usage per space and principal
 message_chains   detects documents that message each other without end
-backoff          delays documents that keep exhausting their budget
 traces           the traces that pass through a node
 failures         how failures of document code are recorded
 read_observer    how reads report failures in document code

@@ -169,6 +169,9 @@ NOBODY = "nobody@moot"
 ADDERS = "adders@moot"
 """The principal that sends a node's coalesced tally increments (`cluster.core.clients.tallies`). Clients cannot use it."""
 
+UPGRADER = "upgrade@moot"
+"""The principal that sends upgrades. Clients cannot use it."""
+
 TIME_PRINCIPAL = "system:time@moot"
 """The principal that sends a leader's timed commands, for alarms, expired asks and idle documents. Clients cannot use it."""
 

@@ -1,4 +1,6 @@
-"""Tracks how much of a node's event loop each space and principal has recently used. All shards share these accounts.
+"""Tracks how much of a node's event loop each space and payer has recently used. All shards share these accounts.
+
+The payer of a client's command is its principal. A document pays for its own background commands, views and exports.
 
 Usage decays exponentially, with a half-life of `HALF_LIFE_MS`. Each account therefore stores a single timestamp, `level_ms`, at
 which its usage will have decayed to one millisecond. This timestamp orders accounts by their current usage, and needs no
@@ -12,8 +14,8 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from cluster.empty import NO_ITEMS
-from cluster.shard.model.backoff import Backoffs
 from cluster.shard.model.document import LiveDocument, Ran
+from cluster.shard.model.entries import SUBSCRIBER, TIME_PRINCIPAL, UPGRADER
 from cluster.shard.model.usage import MESSAGE_STEPS, by_principal
 
 HALF_LIFE_MS: Final = 2_000.0
@@ -26,17 +28,20 @@ LEAST_MS: Final = 0.001
 """The minimum cost of a command, even if the clock did not advance."""
 NEWEST: Final = 0.5
 """The weight of the latest entry in the moving average of a command's cost."""
-DEAR_MS: Final = 40.0
-"""The threshold for an expensive command. It delays all clients: a message passes several nodes, and may wait at each."""
-DEAR_SHARE: Final = 1 / 3
-"""The share of a node's time that expensive commands get while other clients are active, so most messages wait for none."""
-DEAR_LEVEL_MS: Final = HALF_LIFE_MS * math.log2(DEAR_SHARE * HALF_LIFE_MS / math.log(2))
-"""The level, relative to now, of an account that continuously uses `DEAR_SHARE`."""
 KNOWN_MIN: Final = 1_024
 """The number of accounts below which idle ones are not pruned."""
 
+OWN_STEPS_MIN: Final = 1_000
+"""A document gets its own account once its background commands in one entry have taken this many steps."""
+_OF_LEADER: Final = frozenset((TIME_PRINCIPAL, SUBSCRIBER, UPGRADER))
+
 Costs = Mapping[tuple[str, str], tuple[int, int]]
 """The number of executed commands and their total steps, by space and principal."""
+
+
+def payer_of(key: str) -> str:
+    """Return the name of a document's own account. It is not a valid principal."""
+    return f"/{key}"
 
 
 def raised(level_ms: float, now_ms: float, by_ms: float) -> float:
@@ -95,31 +100,14 @@ class FairShareAccounting:
     ran: the commands that the current entry executed, grouped by document. Set only if this node leads the entry's shard.
     """
 
-    __slots__ = ("_dear", "_quick_ms", "_spaces", "_tidy_at", "backoffs", "began_ms", "clock", "ran")
+    __slots__ = ("_spaces", "_tidy_at", "began_ms", "clock", "ran")
 
     def __init__(self, clock: Callable[[], float] = float) -> None:
         self.clock = clock
-        self.backoffs = Backoffs()
         self.began_ms = 0.0
         self.ran: list[tuple[LiveDocument, Ran]] = NO_ITEMS
-        self._dear = Account()
-        """The usage of expensive commands (`DEAR_MS` or more) in all shards."""
-        self._quick_ms = -math.inf
-        """When an inexpensive command last ran."""
         self._spaces: dict[str, SpaceAccount] = {}
         self._tidy_at = KNOWN_MIN
-
-    def worked(self, now_ms: float, took_ms: float, commands: int) -> None:
-        """Record that a replica, leader or follower, has run this many commands in `took_ms`."""
-        if commands and took_ms >= DEAR_MS * commands:
-            self._dear.charge(now_ms, took_ms)
-        elif commands:
-            self._quick_ms = now_ms
-
-    @property
-    def rests_until_ms(self) -> float:
-        """When the next expensive command may run: once such commands are within their share, or all other clients are idle."""
-        return min(self._dear.level_ms - DEAR_LEVEL_MS, self._quick_ms + HALF_LIFE_MS)
 
     def space(self, name: str, now_ms: float) -> SpaceAccount:
         """Return a space's account, creating it if necessary."""
@@ -147,7 +135,7 @@ class FairShareAccounting:
             cost_ms = took_ms * (steps + MESSAGE_STEPS * commands) / total
             space = self.space(space_name, now_ms)
             account = space.principal(principal, now_ms)
-            if not account.each_ms:
+            if not account.each_ms and not principal.startswith("/"):
                 space.each_ms = _averaged(space.each_ms, cost_ms / commands)
             account.each_ms = _averaged(account.each_ms, cost_ms / commands)
             account.charge(now_ms, cost_ms)
@@ -155,12 +143,19 @@ class FairShareAccounting:
         for space, cost_ms in by_space.items():
             space.charge(now_ms, cost_ms)
 
+    def charge_one(self, space_name: str, payer: str, now_ms: float, took_ms: float) -> None:
+        """Charge one payer for work other than commands."""
+        space = self.space(space_name, now_ms)
+        space.charge(now_ms, took_ms)
+        space.principal(payer, now_ms).charge(now_ms, took_ms)
+
     def costs(self) -> Costs:
-        """Return the commands and steps per sender in the entry that was just applied."""
+        """Return the commands and steps per payer in the entry that was just applied."""
         costs: dict[tuple[str, str], tuple[int, int]] = {}
         for live, ran in self.ran:
             for principal, commands, steps in by_principal(ran.commands, ran.outcomes):
-                payer = live.id.space, principal
+                is_own = steps >= OWN_STEPS_MIN and principal in _OF_LEADER
+                payer = live.id.space, payer_of(live.id.key) if is_own else principal
                 before = costs.get(payer)
                 costs[payer] = (commands, steps) if before is None else (before[0] + commands, before[1] + steps)
         return costs

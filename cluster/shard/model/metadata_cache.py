@@ -7,6 +7,7 @@ the whole copy.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 
 import msgspec
 
@@ -47,6 +48,8 @@ class MetadataCache:
         """The deleted spaces. The object is replaced only when they change."""
         self.hosts: dict[str, str] = {}
         """The space of each assigned host name."""
+        self.on_deployed: Callable[[str], None] = lambda space: None
+        """Called with each space whose code has changed, or that was deleted."""
         self._spaces: dict[str, Space] = {}
         self._isolated: dict[tuple[int, int], dict[int, Isolated]] = {}
         """Isolated commands by shard and log index, then by offset."""
@@ -80,7 +83,10 @@ class MetadataCache:
         self._usage.decided(metadata.balances)
         self.settings.decided(metadata.settings)
         if metadata.spaces != tuple(self._spaces.values()):
-            self._spaces = {space.name: space for space in metadata.spaces}
+            before, self._spaces = self._spaces, {space.name: space for space in metadata.spaces}
+            for name, space in before.items():
+                if self._spaces.get(name) != space:
+                    self.on_deployed(name)
             self._compilations.keep(self.codes)
             self.unlisted.timelines_changed()
         self._isolated = {}

@@ -3,7 +3,7 @@
 Callers read the clock before and after they work on a document: once per document in a log entry, per read and per shared view.
 There is no background sampler. The node's own work is not attributed, and counts only toward `busy`.
 
-Invariant: no decision depends on this data, so it may differ between nodes, and simulations run without it.
+Invariant: no decision depends on the profile, so it may differ between nodes, and simulations run without it.
 """
 
 from __future__ import annotations
@@ -102,6 +102,11 @@ class RecentWork:
     def begin_turn(self) -> None:
         """Start measuring the CPU time of a turn."""
         self._turn_cpu_s = self._cpu_clock()
+
+    def turn_cpu_ms(self) -> float:
+        """Return the CPU time of the current turn so far, or infinity if there is no CPU clock."""
+        cpu_s = self._cpu_clock()
+        return cpu_s if cpu_s == math.inf else 1000 * (cpu_s - self._turn_cpu_s)
 
     def turned(self, took_s: float) -> None:
         """Record that the node's event loop was busy for `took_s`, on any kind of work."""

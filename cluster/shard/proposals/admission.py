@@ -1,38 +1,43 @@
 """Admission control: selects the commands that a leader proposes next, and rejects those that would wait too long.
 
-Under light load, commands bypass this module. Otherwise they are queued by space and principal. Each entry gets one time slice
-of work, taken first from the space that has used the least of the node's time recently, and within that space from the
-principal that has used the least. A single message therefore waits for one slice, not for another client's whole backlog.
+Under light load, commands bypass the queue. Otherwise they are queued by space and payer. Each entry gets one time slice of
+work, taken first from the space that has used the least of the node's time recently, and within that space from the payer that
+has used the least. A single message therefore waits for one slice, not for another client's whole backlog.
+
+A command that gets no permit (`cluster.shard.scheduling.permits`) moves to a suspended flow for its principal and document. The
+principal's commands for other documents can then overtake it.
 
 The queue is bounded by estimated time, because no fixed count suits both cheap and expensive commands. A command's cost is
 known only after similar commands have run, so rejections start only after a sustained overload, during which the estimates
 improve.
 
 Invariants
-- The commands of one principal in one space leave in arrival order.
+- The commands of one principal for one document leave in arrival order.
 - A rejected command was never proposed.
-- Commands from the leader itself, from the cluster and from documents are never rejected.
+- Background commands, and commands from the cluster and from documents, are never rejected.
 """
 
 from __future__ import annotations
 
 import heapq
-import math
 from collections import deque
-from collections.abc import Callable, Set
-from functools import partial
+from collections.abc import Iterable
 from itertools import groupby
 from operator import attrgetter
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from cluster.documents.http.webhooks import webhook_of
 from cluster.empty import NO_ITEMS
-from cluster.ids import MOOT_AUTHORITY, LogIndex
+from cluster.ids import MOOT_AUTHORITY, LogIndex, Name, ShardId
 from cluster.session.operations import Operation
 from cluster.shard.messages.ready import NOBODY, StreamKey
-from cluster.shard.model.fair_shares import DEAR_MS, LEAST_MS, UNKNOWN_MS, Account, FairShareAccounting, raised
+from cluster.shard.model.fair_shares import LEAST_MS, UNKNOWN_MS, Account, SpaceAccount, payer_of
+from cluster.shard.scheduling.fair_queue import FairQueue, Flow
+from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
+from cluster.shard.scheduling.permits import NEXT_ENTRY, SLOW_LANE, Job, Wait
+from cluster.shard.scheduling.scheduler import Claimant, Scheduler, handler_of
 
-SLICE_MS: Final = DEAR_MS
+SLICE_MS: Final = EXPENSIVE_MS
 """The work budget of one entry, which a single long command may exceed.
 
 The next entry is proposed while this one is applied.
@@ -47,7 +52,7 @@ TURN_MS: Final = 2.0
 WAIT_MS_MAX: Final = 2_000.0
 """Commands that would wait longer are rejected. Clients time out after a few seconds, so a longer queue is wasted work."""
 COMMANDS_MAX: Final = 65_536
-"""The maximum number of queued commands, however cheap they are."""
+"""The maximum number of queued commands from clients, however cheap they are."""
 COMMANDS_KEPT: Final = 4
 """This many commands may always be queued, however expensive they are: they mostly wait for each other."""
 PATIENCE_MS: Final = 250.0
@@ -98,110 +103,76 @@ class Refused(NamedTuple):
     retry_after_ms: int
 
 
-class _Queue:
-    """The base class for a command queue. The more CPU time its commands have recently used, the lower the queue's priority.
+class Taken(NamedTuple):
+    """The commands for the next entry. The background commands go first."""
 
-    level_ms: the queue's recent CPU usage, in the form in which its `Account` stores it. It includes the estimated cost of
-    commands that were dequeued but are not yet charged to the account.
-    """
-
-    __slots__ = ("account", "commands", "level_ms")
-
-    def __init__(self, account: Account) -> None:
-        self.account = account
-        self.commands = 0
-        self.level_ms = account.level_ms
+    jobs: list[Job]
+    arrived: Arrived
 
 
-Q = TypeVar("Q", bound=_Queue)
-
-
-class _Order(Generic[Q]):
-    """A priority queue of named command queues, ordered by their recent CPU usage (their level).
-
-    A recorded level may be out of date, but levels only rise. To find the lowest queue, it is therefore enough to refresh the
-    queue at the front until its level is current.
-    """
-
-    __slots__ = ("_heap", "_number", "queues")
-
-    def __init__(self) -> None:
-        self.queues: dict[str, Q] = {}
-        self._heap: list[tuple[float, int, str]] = []
-        self._number = 0
-
-    def add(self, name: str, queue: Q) -> Q:
-        """Add a queue that is not yet present."""
-        self.queues[name] = queue
-        self._number += 1
-        heapq.heappush(self._heap, (queue.level_ms, self._number, name))
-        return queue
-
-    def first(self) -> Q | None:
-        """Return the queue to serve next, or None if all are empty."""
-        while self._heap:
-            level_ms, _, name = self._heap[0]
-            queue = self.queues[name]
-            if not queue.commands:
-                heapq.heappop(self._heap)
-                del self.queues[name]
-                continue
-            queue.level_ms = max(queue.level_ms, queue.account.level_ms)
-            if queue.level_ms == level_ms:
-                return queue
-            self._number += 1
-            heapq.heapreplace(self._heap, (queue.level_ms, self._number, name))
-        return None
-
-    def set_aside(self) -> Callable[[], None]:
-        """Temporarily remove the queue that `first` returned. Returns a function that restores it."""
-        return partial(heapq.heappush, self._heap, heapq.heappop(self._heap))
-
-
-class _Space(_Queue):
-    """The queued commands of one space, grouped by principal.
-
-    guess_ms: the assumed CPU time of a principal's commands until one of them has run.
-    """
-
-    __slots__ = ("guess_ms", "principals")
-
-    def __init__(self, account: Account) -> None:
-        super().__init__(account)
-        self.principals: _Order[_Principal] = _Order()
-        self.guess_ms = UNKNOWN_MS
-
-
-class _Principal(_Queue):
-    """The queued commands of one principal in one space.
+class _Commands(Flow):
+    """The commands of one principal in one space: all of them, or those for one document that had to wait.
 
     batches: the commands, in batches that are numbered in arrival order.
     counted: how many commands at the front were requeued. Their cost is already included in the recorded CPU usage.
+    cost: the handler that it last had to wait for.
     """
 
-    __slots__ = ("batches", "counted", "space")
+    __slots__ = ("_guesses", "_space_account", "batches", "commands", "cost", "counted", "key", "principal")
 
-    def __init__(self, account: Account, space: _Space) -> None:
-        super().__init__(account)
-        self.space = space
-        self.counted = 0
+    def __init__(
+        self, space: str, principal: str, key: str | None, account: Account, of_space: SpaceAccount, guesses: dict[str, float]
+    ) -> None:
+        super().__init__(space, (principal, key), account)
+        self._space_account = of_space
+        self._guesses = guesses
+        self.principal = principal
+        self.key = key
         self.batches: deque[tuple[int, StreamKey, list[Operation]]] = deque()
+        self.commands = self.counted = 0
+        self.cost: HandlerCost | None = None
+
+    @property
+    def expected_ms(self) -> float:
+        return 0.0 if self.cost is None else self.cost.expected_ms(self.key or "", self.principal)
 
     @property
     def each_ms(self) -> float:
         """The estimated cost of one command."""
-        return self.account.each_ms or self.space.account.each_ms or self.space.guess_ms
+        if self.cost is not None and (expected_ms := self.expected_ms):
+            return max(expected_ms, LEAST_MS)
+        return self.account.each_ms or self._space_account.each_ms or self._guesses.get(self.space, UNKNOWN_MS)
 
     @property
     def length(self) -> tuple[float, int]:
-        """A sort key that orders queues from longest to shortest, and equally long ones from newest to oldest."""
+        """A sort key that orders flows from longest to shortest, and equally long ones from newest to oldest."""
         return -self.commands * self.each_ms, -self.batches[-1][0]
+
+
+class _Jobs(Flow):
+    """The background commands of one document with one sender. Their handler's window limits their share of an entry."""
+
+    __slots__ = ("cost", "jobs", "key", "principal")
+
+    def __init__(self, job: Job, account: Account) -> None:
+        super().__init__(job.command.space, _name_of(job), account)
+        self.key, self.principal = job.command.key, job.command.principal
+        self.jobs: deque[Job] = deque()
+        self.cost: HandlerCost | None = None
+
+    @property
+    def expected_ms(self) -> float:
+        return 0.0 if self.cost is None else self.cost.expected_ms(self.key, self.principal)
+
+
+def _name_of(job: Job) -> tuple[str, str, StreamKey]:
+    return job.command.principal, job.command.key, NOBODY
 
 
 class Admission:
     """The admission queue of one shard's leader: schedules commands fairly and sheds load.
 
-    shares: the node-wide usage accounting.
+    commands: the number of queued commands, excluding background commands.
     """
 
     __slots__ = (
@@ -212,33 +183,37 @@ class Admission:
         "_due",
         "_ended_ms",
         "_first_number",
+        "_guesses",
         "_last_number",
         "_look_ms",
         "_overtook",
-        "_own",
-        "_rests_until_ms",
-        "_shares",
-        "_spaces",
+        "_queue",
+        "_scheduler",
+        "_shard",
         "_taken_ms",
+        "_throttled",
         "_took_ms",
+        "_waiting_flows",
         "_wall_ms",
         "commands",
     )
 
-    def __init__(self, shares: FairShareAccounting) -> None:
-        self._shares = shares
-        self._spaces: _Order[_Space] = _Order()
-        self._own: Arrived = []
-        """The leader's own operations."""
+    def __init__(self, scheduler: Scheduler, shard: ShardId) -> None:
+        self._scheduler = scheduler
+        self._shard = shard
+        self._queue: FairQueue[_Commands | _Jobs] = FairQueue(scheduler, Claimant(shard, reads=False))
         self.commands = 0
-        """The number of queued commands, excluding the leader's own."""
+        self._waiting_flows = 0
+        """The number of flows that hold a principal's commands for one document."""
+        self._throttled: dict[HandlerCost, None] = {}
+        """The handlers for whose window a flow waits."""
+        self._guesses: dict[str, float] = {}
+        """The assumed cost of commands in spaces whose commands have been logged but have not run."""
         self._first_number = self._last_number = 0
-        self._due: _Principal | None = None
-        """The queue whose command was next but did not fit into the last entry."""
+        self._due: _Commands | None = None
+        """The flow whose command was next but did not fit into the last entry."""
         self._overtook = False
         """Whether the last entry started with such a deferred command."""
-        self._rests_until_ms = -math.inf
-        """The end of a pause during which only very expensive commands are queued, and the node is kept free for other work."""
         self._taken_ms = 0.0
         self._ahead: list[tuple[LogIndex, float]] = []
         """The proposed entries that are not yet applied, each with its estimated work."""
@@ -248,7 +223,7 @@ class Admission:
         self._crowded_entries = 0
         self._alert_until_ms = 0.0
         self._ended_ms: float | None = None
-        """When the last entry was applied, provided that commands have been queued ever since."""
+        """When the last entry was applied, provided that commands have been ready ever since."""
         self._wall_ms = self._took_ms = 0.0
 
     # -- queuing -----------------------------------------------------------------------------------------------------
@@ -256,20 +231,20 @@ class Admission:
     @property
     def at_rest(self) -> bool:
         """Whether the queue is empty."""
-        return not self.commands and not self._own
+        return not self._queue
 
     def calm(self, now_ms: float) -> bool:
         """Return whether a few more commands may bypass the queue."""
-        return not self.commands and not self._own and now_ms >= self._alert_until_ms
+        return not self._queue and now_ms >= self._alert_until_ms
 
     def lets_through(self, arrived: Arrived, applied: LogIndex) -> bool:
         """Return whether these commands may bypass the queue, because the next `take` would return all of them anyway.
 
         That holds if no command is queued, all are expected to be cheap, and together they fit into a slice.
         """
-        if not self.at_rest or not self._has_room(applied):
+        if self._queue or not self._has_room(applied):
             return False
-        work_ms, estimate = 0.0, self._shares.estimate_ms
+        work_ms, estimate = 0.0, self._scheduler.shares.estimate_ms
         for _, operations in arrived:
             for payer, group in groupby(operations, _payer):
                 each_ms = estimate(*payer)
@@ -279,71 +254,135 @@ class Admission:
         self._taken_ms = work_ms
         return True
 
-    def add(self, arrived: Arrived, now_ms: float) -> None:
-        """Enqueue newly arrived commands."""
-        self._rests_until_ms = -math.inf if arrived else self._rests_until_ms
+    def add(self, arrived: Arrived, now_ms: float, jobs: Iterable[Job] = ()) -> None:
+        """Enqueue new commands."""
+        for job in jobs:
+            self._jobs_of(job, now_ms).jobs.append(job)
         for stream, operations in arrived:
-            if stream == NOBODY:
-                self._own.append((stream, operations))
-                continue
-            for payer, group in groupby(operations, _payer):
+            for (space, principal), group in groupby(operations, _payer):
                 self._last_number += 1
                 batch = list(group)
-                self._queue(payer, len(batch), now_ms).batches.append((self._last_number, stream, batch))
+                flow = self._commands_of(space, principal, None, now_ms)
+                flow.batches.append((self._last_number, stream, batch))
+                self._count(flow, len(batch))
 
-    def put_back(self, left: Arrived, now_ms: float) -> None:
-        """Requeue commands that could not be proposed yet, ahead of the other commands of their principals."""
-        self._rests_until_ms = -math.inf if left else self._rests_until_ms
-        if self._overtook:
+    def put_back(self, left: Arrived, now_ms: float, jobs: list[Job] = NO_ITEMS) -> None:
+        """Requeue commands that did not fit into the last step, ahead of the other commands of their payers."""
+        if self._overtook and left:
             self._due = None  # otherwise commands that each fill an entry could starve these
+        for job in reversed(jobs):
+            self._jobs_of(job, now_ms).jobs.appendleft(job)
         for stream, operations in reversed(left):
-            if stream == NOBODY:
-                self._own.insert(0, (stream, operations))
-                continue
-            for payer, batch in reversed([(payer, list(group)) for payer, group in groupby(operations, _payer)]):
-                self._first_number -= 1
-                who = self._queue(payer, len(batch), now_ms)
-                who.batches.appendleft((self._first_number, stream, batch))
-                who.counted += len(batch)
+            for flow_name, batch in reversed([(name, list(group)) for name, group in groupby(operations, self._flow_name)]):
+                self._prepend(self._commands_of(*flow_name, now_ms), stream, batch)
 
-    def take_all(self) -> Arrived:
-        """Remove and return all queued commands, in arrival order."""
-        own, self._own = self._own, []
-        batches = [
-            batch for space in self._spaces.queues.values() for who in space.principals.queues.values() for batch in who.batches
-        ]
-        self._spaces, self._due, self.commands = _Order(), None, 0
-        return own + [(stream, operations) for _, stream, operations in sorted(batches, key=lambda batch: batch[0])]
+    def postpone(self, waiting: list[tuple[StreamKey, Operation | Job, Wait]], now_ms: float) -> None:
+        """Requeue commands that got no permit, and suspend their flows. Call it after `put_back`, whose commands are newer."""
+        flows: list[tuple[_Commands | _Jobs, Wait]] = []
+        for stream, command, wait in reversed(waiting):
+            flow: _Commands | _Jobs
+            if isinstance(command, Job):
+                flow = self._jobs_of(command, now_ms)
+                flow.jobs.appendleft(command)
+            else:
+                flow = self._commands_of(command.space, command.principal, command.key, now_ms)
+                self._prepend(flow, stream, [command])
+            flows.append((flow, wait))
+        for flow, (reason, until_ms, cost) in reversed(flows):
+            flow.cost = cost or flow.cost
+            if reason == SLOW_LANE and cost is not None:
+                self._queue.await_lane(flow, cost, flow.key or "")
+            elif isinstance(reason, HandlerCost):
+                self._throttle(flow, reason)
+            else:
+                self._queue.suspend(flow, reason, until_ms)
+        self.wake(now_ms)
 
-    def _queue(self, payer: tuple[str, str], more: int, now_ms: float) -> _Principal:
-        """Return the queue of a principal in a space, and add `more` to its command count."""
-        space_name, principal = payer
-        space = self._spaces.queues.get(space_name)
-        if space is None:
-            space = self._spaces.add(space_name, _Space(self._shares.space(space_name, now_ms)))
-        who = space.principals.queues.get(principal)
-        if who is None:
-            account = self._shares.space(space_name, now_ms).principal(principal, now_ms)
-            who = space.principals.add(principal, _Principal(account, space))
-        self._count(who, more)
-        return who
+    def _throttle(self, flow: _Commands | _Jobs, cost: HandlerCost) -> None:
+        """Suspend a flow until a handler's window has room."""
+        self._queue.suspend(flow, cost)
+        self._throttled[cost] = cost.waiting[self._shard] = None
 
-    def _count(self, who: _Principal, more: int) -> None:
-        who.commands += more
-        who.space.commands += more
+    def _unthrottle(self, cost: HandlerCost) -> None:
+        del self._throttled[cost], cost.waiting[self._shard]
+
+    def take_all(self) -> Taken:
+        """Remove and return all queued commands, those of clients in arrival order."""
+        flows = [flow for flows in self._queue.by_space() for flow in flows]
+        for flow in flows:
+            self._remove(flow)
+        for cost in list(self._throttled):
+            self._unthrottle(cost)
+        self._due, self.commands = None, 0
+        batches = sorted([batch for flow in flows if isinstance(flow, _Commands) for batch in flow.batches], key=lambda b: b[0])
+        jobs = [job for flow in flows if isinstance(flow, _Jobs) for job in flow.jobs]
+        return Taken(jobs, [(stream, operations) for _, stream, operations in batches])
+
+    def _flow_name(self, operation: Operation) -> tuple[str, str, str | None]:
+        """Return the space, principal and key of the flow to which an operation belongs."""
+        space, principal, key = operation.space, operation.principal, operation.key
+        return space, principal, key if self._waiting_flows and self._queue.find(space, (principal, key)) else None
+
+    def _commands_of(self, space: str, principal: str, key: str | None, now_ms: float) -> _Commands:
+        flow = self._queue.find(space, (principal, key))
+        if flow is None:
+            of_space = self._scheduler.shares.space(space, now_ms)
+            flow = _Commands(space, principal, key, of_space.principal(principal, now_ms), of_space, self._guesses)
+            self._queue.add(flow, now_ms)
+            self._waiting_flows += key is not None
+        assert isinstance(flow, _Commands)
+        return flow
+
+    def _jobs_of(self, job: Job, now_ms: float) -> _Jobs:
+        space, key = job.command.space, job.command.key
+        flow = self._queue.find(space, _name_of(job))
+        if flow is None:
+            flow = _Jobs(job, self._scheduler.shares.space(space, now_ms).principal(payer_of(key), now_ms))
+            self._queue.add(flow, now_ms)
+        assert isinstance(flow, _Jobs)
+        return flow
+
+    def _prepend(self, flow: _Commands, stream: StreamKey, batch: list[Operation]) -> None:
+        self._first_number -= 1
+        flow.batches.appendleft((self._first_number, stream, batch))
+        flow.counted += len(batch)
+        self._count(flow, len(batch))
+
+    def _count(self, flow: _Commands, more: int) -> None:
+        flow.commands += more
         self.commands += more
+        if not flow.commands:
+            self._remove(flow)
 
-    # -- scheduling --------------------------------------------------------------------------------------------------
+    def _remove(self, flow: _Commands | _Jobs) -> None:
+        self._queue.remove(flow)
+        self._waiting_flows -= isinstance(flow, _Commands) and flow.key is not None
+
+    # -- suspended flows ---------------------------------------------------------------------------------------------
 
     @property
     def deadline_ms(self) -> float:
-        """When the pause for expensive commands ends. Infinite if there is no pause."""
-        return self._rests_until_ms if self._rests_until_ms > -math.inf else math.inf
+        """When `wake` may next resume a flow. Infinite if none waits for a time."""
+        deadline_ms = self._queue.deadline_ms
+        return min(deadline_ms, *[cost.reopens_ms for cost in self._throttled]) if self._throttled else deadline_ms
 
     def wake(self, now_ms: float) -> None:
-        """End the pause if `deadline_ms` has passed."""
-        if now_ms >= self._rests_until_ms:
-            self._rests_until_ms = -math.inf
+        """Resume the flows whose wait is over."""
+        self._queue.wake(now_ms)
+        for cost in list(self._throttled):
+            self._queue.resume(cost, cost.room(now_ms))
+            if not self._queue.waits(cost):
+                self._unthrottle(cost)
+
+    def viewers_served(self, document: Name) -> None:
+        """Resume the commands that have waited for a document's viewers."""
+        self._queue.resume(document)
+
+    def end_backoffs(self) -> None:
+        """Retry the commands that wait for a backoff, which a deployment may have ended."""
+        self._queue.resume_timed()
+
+    # -- scheduling --------------------------------------------------------------------------------------------------
 
     def ready(self, applied: LogIndex) -> bool:
         """Return whether `take` has commands for the next entry.
@@ -351,63 +390,77 @@ class Admission:
         Commands stay queued while the log holds more than a slice of unapplied work, because they cannot be reordered once
         logged.
         """
-        return not self.at_rest and self._rests_until_ms == -math.inf and self._has_room(applied)
+        return self._queue.first() is not None and self._has_room(applied)
 
     def _has_room(self, applied: LogIndex) -> bool:
         while self._ahead and self._ahead[0][0] <= applied:
             del self._ahead[0]
         return sum(work_ms for _, work_ms in self._ahead) <= SLICE_MS
 
-    def take(self, now_ms: float) -> Arrived:
+    def take(self, now_ms: float) -> Taken:
         """Dequeue the commands for the next entry."""
-        taken, self._own = self._own, []
+        taken = Taken([], [])
+        rooms: dict[HandlerCost, int] = {}
         due, self._due = self._due, None
         self._overtook = due is not None
         self._taken_ms = 0.0
-        rests_until_ms = self._shares.rests_until_ms
-        most_ms = DEAR_MS if rests_until_ms > now_ms else math.inf
-        resting: list[Callable[[], None]] = []
         while self._taken_ms < SLICE_MS:
-            who = due if due is not None and due.commands and due.each_ms < most_ms else self._next(most_ms, resting)
+            flow = due if due is not None and due.active else self._queue.first()
             due = None
-            if who is None:
-                if resting and not taken:
-                    self._rests_until_ms = rests_until_ms
+            if flow is None:
                 break
-            each_ms = who.each_ms
+            if isinstance(flow, _Jobs):
+                self._take_jobs(flow, rooms, taken.jobs, now_ms)
+                continue
+            each_ms = flow.each_ms
             each_ms = each_ms if each_ms >= CHEAP_MS else CHEAP_SHARE * each_ms
             if self._taken_ms and self._taken_ms + each_ms > SLICE_MS:
-                self._due = who  # otherwise cheap commands could starve it
+                self._due = flow  # otherwise cheap commands could starve it
                 break
-            number, stream, operations = who.batches.popleft()
-            count = max(1, int(TURN_MS / each_ms))
-            if len(operations) > count:
-                who.batches.appendleft((number, stream, operations[count:]))
-                operations = operations[:count]
-            self._count(who, -len(operations))
-            taken.append((stream, operations))
-            self._taken_ms += each_ms * len(operations)
-            counted = min(who.counted, len(operations))
-            who.counted -= counted
-            if work_ms := each_ms * (len(operations) - counted):
-                who.level_ms = raised(who.level_ms, now_ms, work_ms)
-                who.space.level_ms = raised(who.space.level_ms, now_ms, work_ms)
-        for put_back in resting:
-            put_back()
+            self._take_turn(flow, each_ms, taken.arrived, now_ms)
         return taken
 
-    def _next(self, most_ms: float, resting: list[Callable[[], None]]) -> _Principal | None:
-        """Return the queue to serve next, skipping those whose commands take `most_ms` or longer.
+    def _take_jobs(self, flow: _Jobs, rooms: dict[HandlerCost, int], taken: list[Job], now_ms: float) -> None:
+        """Move a flow's jobs to `taken`, as far as they fit into their handler's window. `rooms` has what is left of each."""
+        first = flow.jobs[0].command
+        cost = self._scheduler.cost_of(handler_of(first.space, first.kind, first.channel, first.principal))
+        room = rooms[cost] if cost in rooms else cost.room(now_ms)
+        if cost.expected_ms(first.key, first.principal) >= EXPENSIVE_MS:
+            count = len(flow.jobs)  # the slow lane limits them instead
+        else:
+            count = max(0, min(room, len(flow.jobs)))
+            rooms[cost] = room - count
+        taken.extend([flow.jobs.popleft() for _ in range(count)])
+        if flow.jobs:
+            self._throttle(flow, cost)
+        else:
+            self._remove(flow)
 
-        resting: collects the functions that restore the skipped queues.
-        """
-        while (space := self._spaces.first()) is not None:
-            while (who := space.principals.first()) is not None:
-                if who.each_ms < most_ms:
-                    return who
-                resting.append(space.principals.set_aside())
-            resting.append(self._spaces.set_aside())
-        return None
+    def _take_turn(self, flow: _Commands, each_ms: float, taken: Arrived, now_ms: float) -> None:
+        """Move one quantum of a flow's commands to `taken`."""
+        number, stream, operations = flow.batches.popleft()
+        count = max(1, int(TURN_MS / each_ms))
+        if len(operations) > count:
+            flow.batches.appendleft((number, stream, operations[count:]))
+            operations = operations[:count]
+        dequeued, counted = len(operations), min(flow.counted, len(operations))
+        flow.counted -= counted
+        if self._waiting_flows and flow.key is None:
+            operations = [each for each in operations if not self._joins_waiting(number, stream, each)]
+        if operations:
+            taken.append((stream, operations))
+        self._taken_ms += each_ms * len(operations)
+        if len(operations) > counted:
+            self._queue.precharge(flow, now_ms, each_ms * (len(operations) - counted))
+        self._count(flow, -dequeued)
+
+    def _joins_waiting(self, number: int, stream: StreamKey, operation: Operation) -> bool:
+        """Move a command behind its principal's earlier commands for the same document, if there are any."""
+        flow = self._queue.find(operation.space, (operation.principal, operation.key))
+        if isinstance(flow, _Commands):
+            flow.batches.append((number, stream, [operation]))
+            self._count(flow, 1)
+        return flow is not None
 
     def proposed(self, last: LogIndex) -> None:
         """Record that the commands of the last `take` were appended to the log, up to index `last`."""
@@ -415,18 +468,18 @@ class Admission:
             self._ahead.append((last, self._taken_ms))
             self._taken_ms = 0.0
 
-    def applied(self, now_ms: float, took_ms: float, spaces: Set[str]) -> None:
+    def applied(self, now_ms: float, took_ms: float, spaces: Iterable[str]) -> None:
         """Record that an entry with commands for `spaces` took `took_ms` to apply."""
+        # Duplicates and commands after a sequence gap do not run, so they yield no cost estimate. Unless the guess decays,
+        # thousands of them would be rejected.
         for name in spaces:
-            # Duplicates and commands after a sequence gap do not run, so they yield no cost estimate. Unless the guess decays,
-            # thousands of them would be rejected.
-            if (space := self._spaces.queues.get(name)) is not None:
-                space.guess_ms = max(LEAST_MS, space.guess_ms / 2)
+            self._guesses[name] = max(LEAST_MS, self._guesses.get(name, UNKNOWN_MS) / 2)
         if took_ms >= SLOW_MS:
             self._alert_until_ms = now_ms + ALERT_MS
         self._crowded_entries += 1
         if not self.commands:
             self._crowded_since_ms = None
+            self._guesses.clear()
         elif self._crowded_since_ms is not None and self._crowded_entries < PATIENCE_ENTRIES:
             # Many fast entries fit between two measurements. If the process stalled after them, the overload would appear to
             # have been continuous.
@@ -434,8 +487,9 @@ class Admission:
         if self._ended_ms is not None and took_ms >= PACE_LEAST_MS:
             self._wall_ms = PACE_KEPT * self._wall_ms + min(now_ms - self._ended_ms, PACE_MAX * took_ms)
             self._took_ms = PACE_KEPT * self._took_ms + took_ms
-        rests = self._shares.rests_until_ms > now_ms
-        self._ended_ms = now_ms if self.commands and not rests else None
+        self._queue.resume(NEXT_ENTRY)
+        self.wake(now_ms)
+        self._ended_ms = now_ms if self.commands and self._queue.first() is not None else None
 
     # -- load shedding -----------------------------------------------------------------------------------------------
 
@@ -453,11 +507,11 @@ class Admission:
             return NO_ITEMS
         self._look_ms = now_ms + LOOK_MS
         pace, room_ms, spaces = self._pace, 0.0, []
-        for place, space in enumerate(self._spaces.queues.values()):
-            queues = space.principals.queues.items()
-            waiting = [(who.length, who) for name, who in queues if who.commands and _is_external(name)]
+        for place, flows in enumerate(self._queue.by_space() if self.commands else ()):
+            clients = [flow for flow in flows if isinstance(flow, _Commands) and _is_external(flow.principal)]
+            waiting = [(flow.length, order, flow) for order, flow in enumerate(clients)]
             heapq.heapify(waiting)
-            spaces.append((sum(length for (length, _), _ in waiting), place, waiting))
+            spaces.append((sum(length for (length, _), _, _ in waiting), place, waiting))
             room_ms += spaces[-1][0]
         room_ms += WAIT_MS_MAX / pace
         if room_ms >= 0:
@@ -473,7 +527,7 @@ class Admission:
             if not waiting:
                 heapq.heappop(spaces)
                 continue
-            who = waiting[0][1]
+            _, order, who = waiting[0]
             _, stream, operations = who.batches[-1]
             cut.append((stream, operations.pop(), who.each_ms))
             if not operations:
@@ -482,7 +536,7 @@ class Admission:
             room_ms += who.each_ms
             heapq.heapreplace(spaces, (length + who.each_ms, place, waiting))
             if who.commands:
-                heapq.heapreplace(waiting, (who.length, who))
+                heapq.heapreplace(waiting, (who.length, order, who))
             else:
                 heapq.heappop(waiting)
         ahead_ms, refused = WAIT_MS_MAX - room_ms * pace, []

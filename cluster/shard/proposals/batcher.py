@@ -8,6 +8,8 @@ do not come from the cluster itself.
 A rejection promises the client that nothing happened. A deposed leader may be unaware of the document, of its newer code, or of
 an earlier attempt that ran. Non-retryable rejections are therefore sent only after leadership is confirmed.
 
+Every command needs a permit from the scheduler, including the upgrades and creations that the batcher adds.
+
 An operation that is rejected here was never logged, so it consumes no sequence number.
 """
 
@@ -15,13 +17,14 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 
 from msgspec import Struct
 
 from cluster.documents.canonical_json import SMALL_BYTES
 from cluster.documents.execution.blobs import files_of
-from cluster.documents.runtime import ADDED_CHANNEL, Code, CodeFailure
+from cluster.documents.runtime import ADDED_CHANNEL, UPGRADE_CHANNEL, Code, CodeFailure
 from cluster.documents.state.blob import uploads_in
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
@@ -34,6 +37,7 @@ from cluster.errors import (
     InvalidName,
     InvalidPayload,
     InvalidRequest,
+    Overloaded,
     PermissionDenied,
     RejectedError,
     StaleRoute,
@@ -42,7 +46,7 @@ from cluster.errors import (
     UnknownDocument,
     UploadLost,
 )
-from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal, check_key, check_space
+from cluster.ids import MOOT_AUTHORITY, DocumentId, Name, Principal, check_key, check_space
 from cluster.session.failures import failure_of
 from cluster.session.identity import IDENTITY_BYTES
 from cluster.session.operations import Cause, Failure, Kind, Operation, Reply
@@ -61,6 +65,7 @@ from cluster.shard.model.entries import (
     ENTRY_BYTES_MAX,
     RULES,
     SEED_BYTES,
+    UPGRADER,
     CommandKind,
     Entry,
     ExtendedEntry,
@@ -75,23 +80,18 @@ from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
-from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache, Shelved
+from cluster.shard.persistence.cache import DocumentCache, Shelved
 from cluster.shard.proposals.uploaded_files import UploadedFiles, Voters
 from cluster.shard.reads.create_on_use import creation
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.refusals import compared, failure_for_clients, refuse
+from cluster.shard.scheduling.handler_costs import HandlerCost
+from cluster.shard.scheduling.permits import Job, MustWait, Permits, Wait
+from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE
-
-UPGRADE_BYTES = ENTRY_BYTES_MAX // TOUCHED_AT_ONCE
-"""The nominal size of an upgrade in an entry. An upgrade takes much longer to apply than a message."""
 
 ENTRIES_AT_ONCE = 4
 """The maximum number of entries built in one step. Thousands of operations arrive together after a failover."""
-
-UPGRADED_BYTES_AT_ONCE = 512 * 1024
-"""The memory budget for the documents that one step upgrades, which the last document may exceed. Applying that much takes tens
-of milliseconds.
-"""
 
 DECODED_AT_ONCE = 16 * 1024
 """The number of payload values that one step may decode, which the last payload may exceed. This takes a few milliseconds, or
@@ -106,7 +106,9 @@ REFUSALS_KEPT = 16
 _FREE = kinds_with(Trait.FREE)
 _CREATES = kinds_with(Trait.CREATES)
 _NEED_FLOOR = _CREATES | {CommandKind.PURGE}
-_SEND = Kind.SEND.value
+_SEND, _UPGRADE = Kind.SEND.value, int(CommandKind.UPGRADE)
+_URGENT = _FREE | {CommandKind.UPGRADE, CommandKind.DELETE}
+"""The kinds that can end a document's slow views, and therefore do not wait for them."""
 _NAMES_FILES = frozenset((CommandKind.SEND, CommandKind.CREATE))
 _OF_STATE = (PermissionDenied, AskClosed)
 """Rejections that depend on the document's state, which the client's own earlier commands may change."""
@@ -119,13 +121,34 @@ class Made(Struct):
     refused: operations that are invalid according to this replica's state. If this replica has been deposed, its state may be
     stale, so `refusal_of` rejects them only after leadership is confirmed.
     shelved: operations that must wait for a cold document to be loaded.
-    left: operations that are deferred to the next call, to limit the duration of this call.
+    left, jobs_left: operations and background commands that are deferred to the next call, to limit the duration of this call.
+    waiting: those that got no permit.
     """
 
     entries: list[tuple[bytes, list[Origin], list[LogCommand]]] = []
     refused: list[Waiting] = []
     shelved: list[Waiting] = []
     left: list[tuple[StreamKey, list[Operation]]] = []
+    jobs_left: list[Job] = []
+    waiting: list[tuple[StreamKey, Operation | Job, Wait]] = []
+
+
+class _OpenEntry:
+    """The entry that is being filled."""
+
+    __slots__ = ("causes", "commands", "origins", "pins", "size")
+
+    def __init__(self) -> None:
+        self.commands: list[LogCommand] = []
+        self.origins: list[Origin] = []
+        self.causes: list[Cause] = []
+        self.pins: dict[int, Pin] = {}
+        self.size = 0
+
+    def add(self, command: LogCommand, origin: Origin) -> None:
+        self.commands.append(command)
+        self.origins.append(origin)
+        self.size += len(command.payload) + 128
 
 
 class _Checked:
@@ -184,7 +207,6 @@ class BatcherDependencies:
 
     entropy: returns n random bytes from the operating system, or from a seeded stream in simulation.
     on_failure: receives the failures of gates, and unexpected exceptions from validation.
-    clock: returns monotonic milliseconds.
     """
 
     metadata: MetadataCache
@@ -194,7 +216,7 @@ class BatcherDependencies:
     uploaded_files: Callable[[Voters], UploadedFiles]
     entropy: Callable[[int], bytes]
     on_failure: Callable[[HandlerFailure], None]
-    clock: Callable[[], float]
+    scheduler: Scheduler
 
 
 class Batcher:
@@ -214,9 +236,11 @@ class Batcher:
         "_decoded",
         "_deleting",
         "_now_ms",
+        "_permits",
         "_principals",
         "_refused",
         "_shared",
+        "_upgrades_due",
         "_voters",
         "cache",
         "upgrades",
@@ -235,7 +259,7 @@ class Batcher:
         self._shared = shared
         self._compilations = shared.programs.compilations
         self._voters = voters
-        self.upgrades = Upgrades(shared.metadata, shared.programs, compiled, shared.clock)
+        self.upgrades = Upgrades(shared.metadata, shared.programs, compiled, shared.scheduler.clock)
         self._commands_max = commands_max
         self._principals: dict[str, None] = NO_ENTRIES
         self._creating: dict[tuple[str, str], bytes] = NO_ENTRIES
@@ -245,6 +269,10 @@ class Batcher:
         self._deleting: dict[tuple[str, str], None] = NO_ENTRIES
         """Documents whose creation and deletion are both in flight. Subsequent messages must not create them again."""
 
+        self._upgrades_due: dict[Name, None] = NO_ENTRIES
+        """The documents that have an upgrade job which is not proposed yet."""
+        self._permits: Permits | None = None
+        """The permits of the current step."""
         self._now_ms = 0
         """The shard's time at the last step."""
         self._decoded = 0
@@ -269,13 +297,14 @@ class Batcher:
                 self.upgrades.concluded(command)
 
     def refused(self, commands: list[LogCommand]) -> None:
-        """Handle commands that Raft rejected.
+        """Handle commands that Raft rejected, or that were withdrawn from the queue.
 
         Upgrades are requeued, because a document that is only watched has no later use that would trigger them.
         """
         self.forget_creations(commands)
         for command in commands:
             if command.kind == CommandKind.UPGRADE:
+                self._upgrades_due.pop((command.space, command.key), None)
                 self.cache.touch_watched([(command.space, command.key)])
 
     def reset(self) -> None:
@@ -283,88 +312,120 @@ class Batcher:
         self._creating.clear()
         self._creators.clear()
         self._deleting.clear()
-        self._refused = NO_ENTRIES
+        self._refused = self._upgrades_due = NO_ENTRIES
         self.upgrades.reset()
 
-    def _queue_upgrades(self) -> None:
-        """Queue upgrades for recently used documents that need newer code.
+    def upgrade_jobs(self) -> list[Job]:
+        """Return a job for each of the next recently used documents that needs newer code.
 
-        If the documents are numerous or large, the rest are deferred to the next step.
+        A job only names its document. The upgrades are determined when it gets its permit, unless a command has caused them
+        by then.
         """
-        size = 0
-        for space, key in self.cache.next_touched:
-            if size >= UPGRADED_BYTES_AT_ONCE:
-                return
-            del self.cache.touched[(space, key)]
-            try:
-                live = self.cache.find_or_halt(space, key)
-            except Shelved:
-                self.cache.want((space, key))
-                continue  # the reader or task that touched it will do so again
-            except (CodeMissing, StaleRoute):
-                continue  # its code is being fetched and its next use requeues it, or it has left the shard
-            except StorageDamaged as error:
-                self.cache.unreadable = error.message
-                continue
-            if live is not None and live.alive and (space, key) not in self.cache.held:
-                self.upgrades.code_of(live)
-                size += live.weighed_bytes
+        jobs, enough = [], self.cache.loads_enough()
+        for name in self.cache.next_touched:
+            if enough():
+                break
+            del self.cache.touched[name]
+            if name not in self._upgrades_due and (live := self._outdated(name)) is not None and self._needs_upgrade(live):
+                self._upgrades_due = self._upgrades_due or {}
+                self._upgrades_due[name] = None
+                jobs.append(Job(LogCommand(_UPGRADE, *name, UPGRADE_CHANNEL, b"", UPGRADER, b"", 0, 0, b"")))
         if not self.cache.touched:
             self.cache.touched = NO_ENTRIES
+        return jobs
+
+    @property
+    def upgrades_pending(self) -> bool:
+        """Whether documents have yet to be checked for newer code, or wait for their upgrade to be proposed."""
+        return bool(self.cache.touched or self._upgrades_due)
+
+    def is_upgrading(self, name: Name) -> bool:
+        """Return whether a document has an upgrade that is queued or in flight."""
+        return name in self._upgrades_due or name in self.upgrades.in_flight
+
+    def _outdated(self, name: Name) -> LiveDocument | None:
+        """Return a document that can be upgraded now and may need it."""
+        try:
+            live = self.cache.find_or_halt(*name)
+        except Shelved:
+            self.cache.want(name)
+            return None  # the reader or task that touched it will do so again
+        except (CodeMissing, StaleRoute):
+            return None  # its code is being fetched and its next use requeues it, or it has left the shard
+        except StorageDamaged as error:
+            self.cache.unreadable = error.message
+            return None
+        if live is None or not live.alive or name in self.cache.held or live.code_revision == self._compilations.revision:
+            return None
+        return live
+
+    def _needs_upgrade(self, live: LiveDocument) -> bool:
+        """Return whether `Upgrades.code_of` would queue an upgrade."""
+        return live.id not in self.upgrades.in_flight and self.upgrades.is_next(live)
+
+    def _upgrade(self, live: LiveDocument, principal: str) -> bytes:
+        """Queue the upgrades that a document needs before a command, and return its code after them. Raises MustWait."""
+        if self._permits is not None and self._needs_upgrade(live):
+            self._permits.check_implied(live.id, principal, _UPGRADE)
+        self._upgrades_due.pop(live.id, None)
+        return self.upgrades.code_of(live)
 
     def make_entries(
         self,
         arrived: list[tuple[StreamKey, list[Operation]]],
         now_ms: int,
         turn: ReadyBuilder,
-        own: list[tuple[LogCommand, int]] = NO_ITEMS,
-        own_causes: list[Cause] = NO_ITEMS,
+        jobs: list[Job] = NO_ITEMS,
+        permits: Permits | None = None,
     ) -> Made:
-        """Batch operations into entries, placing each upgrade before the command that needs it.
+        """Batch background commands and then operations into entries, placing each upgrade before the command that needs it.
 
-        Retryable rejections are added to `turn`. Some operations are deferred if there are very many, or if their documents
-        must be loaded.
+        Retryable rejections are added to `turn`. Some commands are deferred if there are very many, or if their documents must
+        be loaded.
 
-        own: the leader's own commands, which go first. Each has a number under which its reply is addressed to `NOBODY`.
-        own_causes: the causal dependencies of those commands.
+        permits: None for the system shard, which runs no author code.
         """
-        if self.cache.touched:
-            self._queue_upgrades()
-        made = Made()
+        self._now_ms, self._decoded, self._permits = now_ms, 0, permits
+        made, entry = Made(), _OpenEntry()
         entries = made.entries
-        commands: list[LogCommand] = [*self.upgrades.take()]
-        origins: list[Origin] = [(NOBODY, 0)] * len(commands)
-        size = len(commands) * UPGRADE_BYTES
-        for command, number in own:
-            commands.append(command)
-            origins.append((NOBODY, number))
-        causes = [*own_causes]
-        pins: dict[int, Pin] = {}
-        like: _Checked | None = None
         enough = self.cache.loads_enough()
         full = False
-        self._now_ms = now_ms
-        self._decoded = 0
+        for place, job in enumerate(jobs):
+            if full:
+                made.jobs_left = jobs[place:]
+                break
+            try:
+                self._add_job(job, entry)
+            except MustWait as error:
+                made.waiting.append((NOBODY, job, error.wait))
+            entry = self._close_if_full(entry, made)
+            full = len(entries) == ENTRIES_AT_ONCE or enough()
+        like: _Checked | None = None
+        cost: HandlerCost | None = None
         runs: set[StreamKey] = set()  # streams with commands in these entries
         waits: set[StreamKey] = set()
         for stream, operations in arrived:
-            before = len(entries), len(commands)
+            before = len(entries), len(entry.commands)
             for place, operation in enumerate(operations):
                 if full or stream in waits:
                     made.left.append((stream, operations[place:]))
                     break
                 try:
-                    if like is not None and like.covers(operation):
+                    if like is not None and like.covers(operation) and (permits is None or (cost and permits.repeat(cost))):
                         command = like.command(operation)
                         self._check_files(command)
                     else:
                         like = None
-                        command = self._command(operation)
+                        command = self._permitted(operation, entry)
+                        cost = None if permits is None else permits.start(command)
                         if self._is_repeatable(command):
                             like = self._checked(operation, command) if len(operations) > 1 else None
                         elif is_document(operation.principal):
-                            causes.append(operation.cause or UNKNOWN)
+                            entry.causes.append(operation.cause or UNKNOWN)
                         full = full or enough()
+                except MustWait as error:
+                    made.waiting.append((stream, operation, error.wait))
+                    continue
                 except StorageDamaged as error:
                     self.cache.unreadable = error.message
                     refuse(stream, operation, error, turn)
@@ -378,7 +439,7 @@ class Batcher:
                     full = full or self._decoded >= DECODED_AT_ONCE
                     if error.retryable:
                         refuse(stream, operation, error, turn)
-                    elif isinstance(error, _OF_STATE) and (stream in runs or before != (len(entries), len(commands))):
+                    elif isinstance(error, _OF_STATE) and (stream in runs or before != (len(entries), len(entry.commands))):
                         waits.add(stream)  # the client's earlier commands may change the outcome
                         made.left.append((stream, operations[place:]))
                         break
@@ -390,30 +451,69 @@ class Batcher:
                 except Exception as error:
                     turn.reply(stream, self._failed(operation, error, now_ms))
                     continue
-                if self.upgrades.queued:
-                    for upgrade in self.upgrades.take():
-                        commands.append(upgrade)
-                        origins.append((NOBODY, 0))
-                        if upgrade.kind == CommandKind.UPGRADE:  # creations on first use come here too
-                            size += UPGRADE_BYTES
                 if operation.pin:
-                    pins[len(commands)] = (operation.pin, bool(operation.pin_is_exact))
-                commands.append(command)
-                origins.append((stream, operation.id))
-                size += len(command.payload) + 128
-                if len(commands) >= self._commands_max or size >= ENTRY_BYTES_MAX:
-                    entries.append((self._encode(commands, origins, now_ms, causes, pins), origins, commands))
-                    commands, origins, causes, pins, size = [], [], [], {}, 0
+                    entry.pins[len(entry.commands)] = (operation.pin, bool(operation.pin_is_exact))
+                entry.add(command, (stream, operation.id))
+                if len(entry.commands) >= self._commands_max or entry.size >= ENTRY_BYTES_MAX:
+                    entry = self._close_if_full(entry, made)
                     full = full or len(entries) == ENTRIES_AT_ONCE
                 full = full or self._decoded >= DECODED_AT_ONCE
-            if before != (len(entries), len(commands)):
+            if before != (len(entries), len(entry.commands)):
                 runs.add(stream)
-        for upgrade in self.upgrades.take():
-            commands.append(upgrade)
-            origins.append((NOBODY, 0))
-        if commands:
-            entries.append((self._encode(commands, origins, now_ms, causes, pins), origins, commands))
+        if self.upgrades.queued:
+            self._add_implied(entry)
+        if entry.commands:
+            self._close(entry, made)
+        self._permits = None
         return made
+
+    def _add_job(self, job: Job, entry: _OpenEntry) -> None:
+        """Add a background command to the entry, after the upgrades that its document needs. Raises MustWait."""
+        command, permits = job.command, self._permits
+        name = (command.space, command.key)
+        if permits is not None:
+            permits.check(name, command.principal, command.kind, command.channel, job=True, urgent=command.kind in _URGENT)
+        if (command.kind == _UPGRADE or self.cache.peek(*name) is not None) and (live := self._outdated(name)) is not None:
+            self._upgrade(live, command.principal)
+            self._add_implied(entry)
+        if permits is not None:
+            permits.dequeued(command)
+        if command.kind == _UPGRADE:
+            self._upgrades_due.pop(name, None)
+            return
+        if permits is not None:
+            permits.start(command)
+        entry.add(command, (NOBODY, job.number))
+        entry.causes += job.causes
+
+    def _permitted(self, operation: Operation, entry: _OpenEntry) -> LogCommand:
+        """Build an operation's command, and add the upgrades or the creation that must precede it. Raises MustWait."""
+        if self._permits is not None and (kind := ASKED.get(operation.kind)) is not None:
+            name = (operation.space, operation.key)
+            self._permits.check(name, operation.principal, kind, operation.channel, urgent=kind in _URGENT)
+        try:
+            return self._command(operation)
+        finally:
+            if self.upgrades.queued:
+                self._add_implied(entry)
+
+    def _add_implied(self, entry: _OpenEntry) -> None:
+        """Add the queued upgrades and creations on first use."""
+        for command in self.upgrades.take():
+            entry.add(command, (NOBODY, 0))
+            if self._permits is not None:
+                self._permits.start(command)
+
+    def _close_if_full(self, entry: _OpenEntry, made: Made) -> _OpenEntry:
+        """Return the entry to continue with."""
+        if len(entry.commands) < self._commands_max and entry.size < ENTRY_BYTES_MAX:
+            return entry
+        self._close(entry, made)
+        return _OpenEntry()
+
+    def _close(self, entry: _OpenEntry, made: Made) -> None:
+        payload = self._encode(entry.commands, entry.origins, self._now_ms, entry.causes, entry.pins)
+        made.entries.append((payload, entry.origins, entry.commands))
 
     def _failed(self, operation: Operation, error: Exception, now_ms: int) -> Reply:
         """Build the reply to an operation whose validation hit a bug. This attempt had no effect, but an earlier one may have.
@@ -617,13 +717,14 @@ class Batcher:
         live = self.cache.find(operation.space, operation.key)
         if live is None or live.instance is None or live.code_hash != code_hash:
             return  # different code may have a different gate
-        who = Principal.parse(operation.principal)
-        if live.instance.admits(who, channel) or self._ran(operation):
-            return
-        settle_reads(self._shared.on_failure, self._shared.usage, live, who, self._now_ms)
-        if live.instance.admits(who):
-            raise PermissionDenied(DENIED_BY["allow"], by="allow")
-        raise PermissionDenied(DENIED_BY[""])
+        who, instance = Principal.parse(operation.principal), live.instance
+        with suppress(Overloaded), self._shared.scheduler.inline(operation.space):  # a slow gate is left to apply
+            if instance.admits(who, channel) or self._ran(operation):
+                return
+            settle_reads(self._shared.on_failure, self._shared.usage, live, who, self._now_ms)
+            if instance.admits(who):
+                raise PermissionDenied(DENIED_BY["allow"], by="allow")
+            raise PermissionDenied(DENIED_BY[""])
 
     def check_asked(self, operation: Operation) -> None:
         """See `Leader`."""
@@ -722,7 +823,7 @@ class Batcher:
             if live.instance is not None and live.instance.links is not None:
                 self.cache.touch((operation.space, operation.key))  # it may have been loaded for a command that changes nothing
             self.upgrades.check_decided(live)
-            return self.upgrades.code_of(live)
+            return self._upgrade(live, operation.principal)
         name = (operation.space, operation.key)
         never = live is None or not live.epoch
         sends = operation.kind == _SEND and operation.channel != ADDED_CHANNEL
@@ -730,6 +831,8 @@ class Batcher:
         if never and sends and not settled and not operation.pin and self.creates_missing(*name):
             # Do this even if another sender's creation is in flight. That one may be refused, for example by the gate.
             check_handler(operation.channel)
+            if self._permits is not None:
+                self._permits.check_implied(name, operation.principal, CommandKind.CREATE)
             code_hash = self.upgrades.code_for(*name)
             self.check_payload(operation, operation.channel, code_hash)
             self._creates(name, code_hash)

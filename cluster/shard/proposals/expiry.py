@@ -61,6 +61,10 @@ class Expiry:
             self._viewed.update(dict.fromkeys(names, time_ms))
         return names
 
+    def was_viewed(self, name: Name) -> bool:
+        """Return whether a document has or had a viewer that its lifetime may not reflect."""
+        return name in self._fanout.documents or name in self._viewed
+
     def due_ms(self, live: LiveDocument) -> int | None:
         """Return when a document next needs a command, whether for its lifetime or for an alarm or ask."""
         lifetime = None if live.frozen else live.lifetime

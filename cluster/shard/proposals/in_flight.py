@@ -10,13 +10,14 @@ from msgspec import Struct
 
 from cluster.empty import NO_ITEMS
 from cluster.errors import Applied, Unavailable
-from cluster.ids import LogIndex, Term
+from cluster.ids import LogIndex, Name, Term
 from cluster.session.failures import failure_of
 from cluster.session.operations import Reply
 from cluster.shard.apply.answers import Origin
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.proposals.admission import Admission
+from cluster.shard.scheduling.permits import Grant, Permits
 
 COMMANDS_WAITING_MAX = 65_536
 """The maximum number of proposed but unapplied commands, beyond which new ones are rejected. Raft bounds the uncommitted
@@ -25,12 +26,16 @@ entries; this bounds the backlog of a slow or stalled apply.
 
 
 class Proposed(Struct):
-    """An in-flight entry, with its commands and the clients that wait for it."""
+    """An in-flight entry, with its commands and the clients that wait for it.
+
+    grant: the permits that are returned when it is applied. The last entry of a step has those of the whole step.
+    """
 
     index: LogIndex
     term: Term
     origins: list[Origin]
     commands: list[LogCommand]
+    grant: Grant | None = None
 
 
 class InflightProposals:
@@ -40,7 +45,7 @@ class InflightProposals:
     short even under full load.
     """
 
-    __slots__ = ("_commands", "_waiting", "admission", "has_split")
+    __slots__ = ("_commands", "_waiting", "admission", "has_split", "permits")
 
     def __init__(self) -> None:
         self._waiting: list[Proposed] = NO_ITEMS
@@ -50,6 +55,7 @@ class InflightProposals:
 
         It exists only on a leader that has received many or slow commands.
         """
+        self.permits: Permits | None = None
         self.has_split = False
         """Whether the last proposal splits the shard. Such an entry has no commands."""
 
@@ -69,10 +75,19 @@ class InflightProposals:
         """Return the oldest proposal if its log index is `index`."""
         return self._waiting[0] if self._waiting and self._waiting[0].index == index else None
 
+    def has_commands(self, name: Name) -> bool:
+        """Return whether a document has commands in flight."""
+        return any((command.space, command.key) == name for proposed in self._waiting for command in proposed.commands)
+
+    def _return_permits(self, proposed: Proposed, *, applied: bool) -> None:
+        if proposed.grant is not None and self.permits is not None:
+            self.permits.finish(proposed.grant, applied=applied)
+
     def applied(self, proposed: Proposed) -> None:
         """Remove the oldest proposal, which has been applied and replied to."""
         assert self._waiting[0] is proposed, "entries are applied in order"
         del self._waiting[0]
+        self._return_permits(proposed, applied=True)
         self.has_split = self.has_split and bool(self._waiting)
         self._commands -= len(proposed.commands)
 
@@ -81,6 +96,7 @@ class InflightProposals:
         error = Unavailable("leadership ended while the command was in flight", applied=Applied.UNKNOWN, retry_after_ms=20)
         failure = failure_of(error)
         for proposed in self._waiting:
+            self._return_permits(proposed, applied=False)
             for stream, operation in proposed.origins:
                 turn.reply(stream, Reply(operation, 0, 0, b"", failure))
         self._waiting.clear()

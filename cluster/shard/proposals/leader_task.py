@@ -10,7 +10,7 @@ from scratch, and two leaders may safely propose the same command.
 from __future__ import annotations
 
 import math
-from typing import Self
+from typing import Final, Self
 
 from cluster.empty import NO_ITEMS
 from cluster.ids import Term
@@ -18,6 +18,9 @@ from cluster.session.operations import Cause, Delta, Operation, Reply
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.cache import DocumentCache
+
+PREPARED_AT_ONCE: Final = 256
+"""The number of commands that a task builds in one step. Admission control decides when they run."""
 
 
 class LeaderTask:
@@ -71,7 +74,7 @@ class LeaderTask:
         """Handle a document that was loaded, or changed by a command."""
 
     def take(self, now_ms: float, time_ms: int) -> list[LogCommand]:
-        """Return the commands to propose now. `time_ms` is the shard's time.
+        """Return the commands that are due. `time_ms` is the shard's time.
 
         It is called before the turn writes anything, so the on-disk index covers every saved document.
         """
@@ -84,5 +87,5 @@ class LeaderTask:
         """Handle applied commands, which may include commands that this task did not propose."""
 
     def refused(self, commands: list[LogCommand], now_ms: float) -> None:
-        """Handle commands that Raft rejected."""
+        """Handle commands that Raft rejected, or that were withdrawn from the queue."""
         self.concluded(commands)

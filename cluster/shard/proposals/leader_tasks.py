@@ -10,14 +10,14 @@ from collections.abc import Iterator
 from typing import Final, TypeVar
 
 from cluster.ids import Term
-from cluster.session.operations import Cause
+from cluster.shard.model.causes import newest
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import LogCommand
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.leader_task import LeaderTask
 from cluster.shard.proposals.links import Links
 from cluster.shard.proposals.outbox_relay import OutboxRelay
+from cluster.shard.scheduling.permits import Job
 
 LEADER_TASKS: Final[tuple[type[LeaderTask], ...]] = (Alarms, Links, OutboxRelay)
 """All task types, in the order in which their commands are proposed."""
@@ -89,11 +89,11 @@ class LeaderTasks:
                 earliest_ms = deadline_ms
         return earliest_ms
 
-    def take(self, now_ms: float, time_ms: int) -> list[LogCommand]:
+    def take(self, now_ms: float, time_ms: int) -> list[Job]:
         """See `LeaderTask.take`."""
-        return [command for leader_task in self._held for command in leader_task.take(now_ms, time_ms)]
-
-    @property
-    def causes(self) -> list[Cause]:
-        """The causal dependencies of the commands from the last `take`."""
-        return [cause for leader_task in self._held for cause in leader_task.causes]
+        jobs: list[Job] = []
+        for leader_task in self._held:
+            if commands := leader_task.take(now_ms, time_ms):
+                causes = newest(leader_task.causes)
+                jobs += [Job(command, 0, causes) for command in commands]
+        return jobs

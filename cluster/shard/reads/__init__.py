@@ -2,6 +2,7 @@
 
 reader           serves reads, and queues them until leadership is confirmed
 fanout           sends deltas to viewers
+rounds           the progress of serving one document's viewers
 subscribers      sends exported values to the documents that link to them
 items            serves queries about messages between documents
 export_pages     builds the pages of a space export

@@ -8,6 +8,8 @@ leases most reads need no confirmation, because no other replica can be the lead
 from __future__ import annotations
 
 import base64
+import math
+from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -22,6 +24,7 @@ from cluster.errors import (
     ClusterError,
     DocumentDeleted,
     InvalidRequest,
+    Overloaded,
     PermissionDenied,
     PositionRewound,
     StorageDamaged,
@@ -78,13 +81,17 @@ def _with_code(answer: bytes, code_hash: bytes) -> Relayed:
 _file_with_code = lru_cache(FILES_KEPT_MAX)(_with_code)
 
 
+class _Deferred(Exception):
+    """Raised for a read whose author code may not run now, or has more to do."""
+
+
 class Unanswered(Struct):
     """The reads, watches and queries of a batch that cannot be served yet, grouped by what they wait for.
 
     outdated: waiting for a document upgrade, or for the scan that computes an aggregate.
     shelved: waiting for a cold document to be loaded.
     missing: waiting for their document to be created, each with the reply to send if the document is not created.
-    begun: waiting for a later turn, because their view is slow to build.
+    deferred: waiting for the scheduler to let their document's code run.
     confirmed: whether leadership was confirmed after the reads arrived, so that a missing document is known not to exist.
     met_large: whether a read hit a large document, or a document whose reads run code. Such reads may be slow, so the caller
     should then check whether its time slice has expired.
@@ -93,14 +100,14 @@ class Unanswered(Struct):
     outdated: list[Waiting] = []
     shelved: list[Waiting] = []
     missing: list[tuple[StreamKey, Operation, Reply]] = []
-    begun: list[Waiting] = []
+    deferred: list[Waiting] = []
     confirmed: bool = False
     met_large: bool = False
 
     @property
     def waiting(self) -> list[Waiting]:
         """All waiting operations."""
-        return [*self.outdated, *self.shelved, *self.begun, *[(stream, operation) for stream, operation, _ in self.missing]]
+        return [*self.outdated, *self.shelved, *self.deferred, *[(stream, operation) for stream, operation, _ in self.missing]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,8 +137,10 @@ class Reader:
         "_fanout",
         "_observer",
         "_records",
+        "_running",
         "_shared",
         "_voters",
+        "answered",
         "connections",
         "term",
         "upgrades",
@@ -148,6 +157,10 @@ class Reader:
         voters: Voters | None = None,
     ) -> None:
         self._shared = shared
+        self.answered: list[tuple[tuple[str, str], StreamKey, int]] = NO_ITEMS
+        """This turn's reads of watched documents whose round may be deferred. `RequestTracker` consumes them."""
+        self._running = False
+        """Whether the scheduler has let the current read run author code."""
         self._voters = voters
         self._observer = observer
         self._cache = cache
@@ -165,9 +178,28 @@ class Reader:
         """Serve one read, listing, watch or watch update from the applied state, or add it to `unanswered` if it must wait."""
         work = self._shared.work
         began_s = work.clock()
+        name = (operation.space, operation.key)
         self._run(stream, operation, turn, now_ms, unanswered)
+        if (self._running or operation.kind == Kind.ARGUMENTS) and not operation.stays and name in self._fanout.documents:
+            self.answered = self.answered or []
+            self.answered.append((name, stream, operation.id))
+        if self._running:
+            self._running = False
+            self._cache.reads.stop(name, operation.principal)
         if operation.kind != Kind.ARGUMENTS:  # `Fanout` accounts for these
-            work.read(began_s, (operation.space, operation.key), operation.principal)
+            work.read(began_s, name, operation.principal)
+
+    def _start_code(self, live: LiveDocument, operation: Operation, unanswered: Unanswered) -> None:
+        """Get the scheduler's permission if reading a document runs author code. Raises _Deferred or Overloaded."""
+        if live.instance is None or not live.instance.reads_run_code:
+            return
+        reads, unanswered.met_large = self._cache.reads, True
+        if backoff_ms := reads.backoff_ms(live.id, operation.principal):
+            message = "the document is backing off, because its views keep exceeding their step budget"
+            raise Overloaded(message, retry_after_ms=math.ceil(backoff_ms), bound="backoff")
+        if not reads.start(live.id):
+            raise _Deferred
+        self._running = True
 
     def _run(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, now_ms: float, unanswered: Unanswered) -> None:
         try:
@@ -218,6 +250,9 @@ class Reader:
             reply = Reply(operation.id, failure=failure_for_clients(error))
         except StorageError:
             raise  # the storage engine failed, so the node must stop; clients retry on another node
+        except _Deferred:
+            unanswered.deferred.append((stream, operation))
+            return
         except Shelved:
             unanswered.shelved.append((stream, operation))
             return
@@ -256,30 +291,27 @@ class Reader:
                 raise DocumentDeleted(f"{live.id} was deleted")
             raise UnknownDocument(f"{live.id} was never created")
         self._cache.read(live)
-        unanswered.met_large |= live.weighed_bytes >= LARGE_BYTES or live.instance.reads_run_code
+        unanswered.met_large |= live.weighed_bytes >= LARGE_BYTES
+        self._start_code(live, operation, unanswered)
         return live
 
     def _awaits_upgrade(self, live: LiveDocument, stream: StreamKey, operation: Operation, unanswered: Unanswered) -> bool:
         """Return whether an operation must wait for its document to be upgraded, and if so add it to `unanswered`."""
         if self.upgrades is None or not self.upgrades.due(live):
             return False
+        self._cache.touch_watched([live.id])  # nothing else releases the operation
         unanswered.outdated.append((stream, operation))
         return True
 
-    def _prepares(
-        self, live: LiveDocument, who: Principal, stream: StreamKey, operation: Operation, unanswered: Unanswered
-    ) -> bool:
-        """Return whether the view can be built quickly. If not, do one slice of the work and add the read to `unanswered`."""
+    def _prepare(self, live: LiveDocument, who: Principal) -> None:
+        """Do one slice of the work for a view. Raises _Deferred if the rest is slow too."""
         assert live.instance is not None
-        if live.instance.prepare(who):
-            return True
-        self._observer.report_read_failures(live, who)
-        unanswered.met_large = True
-        unanswered.begun.append((stream, operation))
-        return False
+        if not live.instance.prepare(who):
+            self._observer.report_read_failures(live, who)
+            raise _Deferred
 
     def _read(self, stream: StreamKey, operation: Operation, now_ms: float, unanswered: Unanswered) -> Reply | None:
-        """Serve a read. Returns None if it must wait for its document to be upgraded or its view to be prepared."""
+        """Serve a read. Returns None if it must wait for its document to be upgraded."""
         live = self._living(operation, now_ms, unanswered)
         assert live.instance is not None
         awaited = operation.consistency == Consistency.LINEARIZABLE
@@ -290,8 +322,8 @@ class Reader:
             self._observer.report_read_failures(live, who)
             raise PermissionDenied("the document's gate denied access")
         instance = live.instance
-        if operation.channel != HTTP_CHANNEL and not self._prepares(live, who, stream, operation, unanswered):
-            return None
+        if operation.channel != HTTP_CHANNEL:
+            self._prepare(live, who)
         shown: Payload
         try:
             if operation.channel == HTTP_CHANNEL:
@@ -353,7 +385,7 @@ class Reader:
     ) -> Reply | None:
         """Open a watch.
 
-        Returns None if it must wait for an upgrade, for its connect command, or for its view to be prepared.
+        Returns None if it must wait for an upgrade or for its connect command.
         """
         live = self._living(operation, now_ms, unanswered)
         self._cache.watch(live)
@@ -362,8 +394,8 @@ class Reader:
         seen = (operation.epoch, operation.index) if operation.index >= 0 else None
         who = Principal.parse(operation.principal)
         assert live.instance is not None
-        if live.instance.admits(who) and not self._prepares(live, who, stream, operation, unanswered):
-            return None
+        if live.instance.admits(who):
+            self._prepare(live, who)
         given = (operation.arguments, operation.version, operation.presence.encode())
         doorkeeper = self.get_connections() if live.instance is not None and live.instance.connections is not None else None
         try:
@@ -392,6 +424,7 @@ class Reader:
             self._cache.watch(live)
             if self._awaits_upgrade(live, stream, operation, unanswered):
                 return None
+            self._start_code(live, operation, unanswered)
         if self._fanout.subscribers is None:
             self._fanout.subscribers = Subscribers(self._cache, self._shared.metadata, self._observer)
         self._fanout.subscribers.open(stream, operation, turn)
@@ -541,6 +574,7 @@ class WaitingReads:
         "_confirmed",
         "_context",
         "_count",
+        "_deferred",
         "_held",
         "_leased",
         "_watches",
@@ -552,6 +586,7 @@ class WaitingReads:
         self._confirmed: list[tuple[int, list[Waiting]]] = NO_ITEMS
         self._leased: list[tuple[int, list[Waiting]]] = NO_ITEMS
         self._held: dict[tuple[str, str], list[Waiting]] = NO_ENTRIES
+        self._deferred: dict[tuple[str, str], deque[Waiting]] = NO_ENTRIES
         self._context = 0
         self._count = 0
         """The number of queued reads. It includes cancelled watches, which use memory until they leave their batch."""
@@ -674,10 +709,25 @@ class WaitingReads:
         self._arrived = reads + self._arrived
         self._count += len(reads)
 
-    def go_on(self, reads: list[Waiting]) -> None:
-        """Requeue partially served reads from `ready` or `ready_by_lease`, to continue in a later turn."""
-        self._await(reads)
-        self._arrived = reads + self._arrived
+    def deferred_of(self, document: tuple[str, str]) -> int:
+        """Return the number of a document's reads that wait for the scheduler."""
+        return len(self._deferred.get(document, ()))
+
+    def defer(self, read: Waiting) -> None:
+        """Queue a read that needs no further confirmation, until the scheduler lets its document's code run."""
+        self._deferred = self._deferred or {}
+        self._deferred.setdefault((read[1].space, read[1].key), deque()).append(read)
+        self._await([read])
+
+    def next_deferred(self, document: tuple[str, str]) -> list[Waiting]:
+        """Remove and return a document's oldest deferred read, if it has one."""
+        reads, found = self._deferred.get(document), NO_ITEMS
+        while reads and not found:
+            self._count -= 1
+            found = self._watches.take([reads.popleft()])
+        if not reads:
+            self._deferred.pop(document, None)
+        return found
 
     def hold(self, reads: list[Waiting]) -> None:
         """Hold reads from `ready` or `ready_by_lease` until their documents are upgraded."""
@@ -706,11 +756,11 @@ class WaitingReads:
     def refuse_all(self) -> list[Waiting]:
         """Remove and return all reads, because this replica is no longer the leader or may not serve."""
         reads = [read for batch in self._asked.values() for read in batch] + self._arrived
-        reads += [read for held in self._held.values() for read in held]
+        reads += [read for held in (*self._held.values(), *self._deferred.values()) for read in held]
         reads += [read for _, batch in self._confirmed + self._leased for read in batch]
         self._asked = NO_ENTRIES
         self._arrived = NO_ITEMS
-        self._held = NO_ENTRIES
+        self._held = self._deferred = NO_ENTRIES
         self._confirmed = NO_ITEMS
         self._leased = NO_ITEMS
         self._count = 0

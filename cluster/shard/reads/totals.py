@@ -34,10 +34,10 @@ from msgspec import Raw, Struct
 from cluster.documents.runtime import Aggregated, Total
 from cluster.documents.views.indexes import EVERYWHERE
 from cluster.errors import CodeMissing, InvalidRequest, Overloaded, Unavailable
-from cluster.ids import DocumentId
+from cluster.ids import DocumentId, Name
 from cluster.session.operations import Operation
 from cluster.shard.apply.upgrades import next_code
-from cluster.shard.messages.ready import StreamKey
+from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decode_record
 from cluster.shard.model.metadata_cache import MetadataCache
@@ -46,13 +46,14 @@ from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.reads.changes import PUBLIC, Changes, Cursor, NextChanges, PublicChanges, Published, cursor_of
 from cluster.shard.reads.live_queries import LiveQueryRegistry
 from cluster.shard.reads.waiting_watches import Waiting
+from cluster.shard.scheduling.read_scheduler import EXPORTS
 from cluster.storage import keys
 from cluster.storage.records import RecordStore
 
 SLICE_BYTES = 32 * 1024
 """The amount of checkpoint data scanned in one turn, which takes a few milliseconds."""
 CHANGED_AT_ONCE = 64
-"""The number of changed documents processed in one turn. They are slower to process, because the author's code runs."""
+"""The number of changed documents processed in one turn."""
 CHANGED_MAX = 8192
 """The maximum backlog of changed documents between queries. Processing all of them takes half a second, in slices."""
 OUTDATED_MAX: Final = 65_536
@@ -118,6 +119,8 @@ class _Count:
     more: whether there are outdated documents that `outdated` does not list.
     unasked: the number of housekeeping rounds since the last query.
     standing: the live queries.
+    deferred: whether the first changed document waits for the scheduler to let its exports run.
+    exported: the key of the document for which that wait has just ended.
     rests_until_ms: when changed documents may next be processed for live queries.
     withheld: for each document that does not run the latest code, the aggregates that omit the document. These aggregates would
     reveal more of the document than its own code declares.
@@ -130,8 +133,10 @@ class _Count:
         "after",
         "changed",
         "declared",
+        "deferred",
         "deployments",
         "doubted_until_ms",
+        "exported",
         "followed",
         "more",
         "outdated",
@@ -155,6 +160,8 @@ class _Count:
         self.more = False
         self.unasked = 0
         self.standing = LiveQueryRegistry()
+        self.deferred = False
+        self.exported = ""
         self.rests_until_ms = 0.0
         self.withheld: dict[str, tuple[str, ...]] = {}
         self.declared: dict[bytes, Mapping[str, Aggregated]] = {}
@@ -177,12 +184,12 @@ class _Count:
 
     @property
     def busy(self) -> bool:
-        return self.lacks(self.wanted) or len(self.changed) > CHANGED_MAX
+        return not self.deferred and (self.lacks(self.wanted) or len(self.changed) > CHANGED_MAX)
 
     @property
     def deadline_ms(self) -> float:
         """When changed documents should next be processed for live queries."""
-        return self.rests_until_ms if self.changed and len(self.standing) else math.inf
+        return self.rests_until_ms if self.changed and len(self.standing) and not self.deferred else math.inf
 
     @property
     def lacking(self) -> tuple[bool, list[int]]:
@@ -280,7 +287,7 @@ class Totals:
             count = self._counts[space.name]
         if count.lacks(operation.last_change):
             count.wanted = max(count.wanted, operation.last_change)
-            self._awaited = True
+            self._awaited |= not count.deferred
             return None
         self._check_code_known(space, count)
         total = count.totals[name]
@@ -442,6 +449,8 @@ class Totals:
         clock = self._clock
         began_ms, lacked = clock(), count.lacking
         for key in list(islice(count.changed, CHANGED_AT_ONCE)):
+            if not self._export(count, (space.name, key)):
+                break
             index, before = count.changed.pop(key)
             was_outdated = count.more or key in count.outdated
             was_withheld = count.withheld.get(key, ())
@@ -472,6 +481,27 @@ class Totals:
         count.rests_until_ms = now_ms + max(LOOK_EVERY_MS, rest_ms)
         if any(total.spent for total in count.totals.values()):
             self._begin(space)
+
+    def _export(self, count: _Count, name: Name) -> bool:
+        """Compute a changed document's exports if the scheduler allows it. Return False if the space must wait for that."""
+        live, reads = self._cache.peek(*name), self._cache.reads
+        exported, count.exported = count.exported == name[1], ""
+        if exported or live is None or live.instance is None or live.instance.exports is None or not live.first_unsaved:
+            return True
+        count.deferred = not reads.start(name, EXPORTS)
+        if count.deferred:
+            reads.defer(name, self._continue, EXPORTS)
+        else:
+            live.instance.exports.shown()
+            reads.stop(name, what=EXPORTS)
+        return not count.deferred
+
+    def _continue(self, name: Name, turn: ReadyBuilder) -> bool:
+        """Compute the exports that a space waits for. The document caches them for `count_on`. See `read_scheduler.Task`."""
+        count, self._awaited = self._counts.get(name[0]), True
+        if count is not None and self._export(count, name):
+            count.deferred, count.exported = False, name[1]
+        return False
 
     def _stands(self, space: Space, key: str) -> LiveDocument | DocumentCheckpoint | None:
         """Return a document's current state, from memory or from its checkpoint."""

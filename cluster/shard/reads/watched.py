@@ -1,7 +1,8 @@
 """The viewer state of one watched document: the view that each viewer may see, the view that it holds, and presence.
 
 Invariants
-- A viewer's visibility class always comes from the document's current instance, never from an earlier one.
+- A viewer's visibility class always comes from the document's current instance, never from an earlier one. While its policies
+  have yet to run, the viewer is in a class of its own.
 - Every member of a watch group is admitted by the gate, holds the group's view at the group's position, and may see the group's
   next view.
 """
@@ -13,7 +14,7 @@ from collections.abc import Hashable, Iterator
 from itertools import chain
 
 from cluster.documents.runtime import Instance, Projection
-from cluster.empty import NO_ENTRIES
+from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import InvalidArguments
 from cluster.ids import NodeId, Principal
 from cluster.shard.messages.ready import StreamKey
@@ -38,6 +39,8 @@ class WatchedDocument:
     incomplete_at: the last position at which computing a view was aborted. Viewers of one class may hold different views at or
     before that position, so no patch can start from those positions.
     shown: the presence values, or None if the document type has no presence field.
+    served: the position of the last complete round of deltas.
+    slow: whether that round had to be deferred.
     told: whether the document tracks, or has tracked, connections.
     unheard: the open watches whose gateways became unresponsive before the document began to track connections. These gateways
     may have recovered since.
@@ -59,7 +62,9 @@ class WatchedDocument:
         "live",
         "members",
         "projections",
+        "served",
         "shown",
+        "slow",
         "told",
         "unheard",
         "viewers",
@@ -70,7 +75,7 @@ class WatchedDocument:
         self._served_rights = -1 if live.instance is None else live.instance.rights_revision
         """The instance's `rights_revision` when the last round of deltas began."""
         self._numbers = numbers
-        self._rights = -1
+        self._rights = self._served_rights
         """The instance's `rights_revision` when the viewers' classes were computed."""
         self.members: dict[tuple[StreamKey, int], Viewer] = {}
         self.crowds: dict[tuple[NodeId, Sight], WatchGroup] = {}
@@ -79,6 +84,8 @@ class WatchedDocument:
         """The position at which the viewers' classes were computed. They depend on the state alone."""
         self._holders: Counter[Sight] = Counter()
         """How many viewers hold each view."""
+        self.served = self._classified
+        self.slow = False
         self.before: Instance | None = None
         self.incomplete_at = (0, -1)
         self.viewers: dict[tuple[StreamKey, int], Viewer] = {}
@@ -106,20 +113,19 @@ class WatchedDocument:
         self._served_rights = self._rights
 
     def classify(self) -> None:
-        """Recompute every viewer's class if the instance has changed, or if classes depend on state that has changed."""
+        """Invalidate the viewers' classes if the instance has changed, or state on which they depend. No author code runs."""
         instance = self.live.instance
-        now = (self.live.epoch, self.live.index)
-        moved = now != self._classified
         continues = self._classified[0] >= self.live.uncut_epoch
-        self._classified = now
-        rights = -1 if instance is None else instance.rights_revision
-        if instance is not self.instance or rights != self._rights:
-            self._rights = rights
-            self.disperse()
+        self._classified = (self.live.epoch, self.live.index)
+        rights, rights_before = -1 if instance is None else instance.rights_revision, self._rights
+        if instance is self.instance and rights == rights_before:
+            return
+        self._rights = rights
+        self.disperse()
         if instance is self.instance:
-            if moved and instance is not None and instance.classes_vary:
+            if instance is not None and instance.classes_vary:
                 for viewer in self.viewers.values():
-                    viewer.sight = (instance.visibility_class(viewer.who), viewer.sight[1])
+                    viewer.sight = (viewer.who, viewer.sight[1])
             return
         before = self.before = self.instance
         self.instance = instance
@@ -127,11 +133,30 @@ class WatchedDocument:
         self.projections.clear()
         self._carry_over(instance, continues=continues)
         if instance is not None:
+            outdated = before is not None and before.classes_vary and before.rights_revision != rights_before
             for viewer in self.viewers.values():
-                seen = before.visibility_class(viewer.who) if before is not None else None
-                viewer.held, viewer.rights = ((UNKNOWN, seen), viewer.held[1]), -1
-                viewer.sight = (instance.visibility_class(viewer.who), _still_taken(instance, viewer.sight[1]))
+                viewer.held, viewer.rights = ((UNKNOWN, viewer.who if outdated else viewer.sight[0]), viewer.held[1]), -1
+                own = viewer.who if instance.classes_vary else instance.visibility_class(viewer.who)
+                viewer.sight = (own, _still_taken(instance, viewer.sight[1]))
             self._holders = Counter([viewer.held for viewer in self.viewers.values()])
+
+    def unclassified(self) -> list[Viewer]:
+        """Return the viewers that are in a class of their own until `refine` is called."""
+        if self.instance is None or not self.instance.classes_vary:
+            return NO_ITEMS
+        return [viewer for viewer in self.viewers.values() if viewer.sight[0] == viewer.who]
+
+    def refine(self, viewer: Viewer) -> None:
+        """Run the policies that determine a viewer's class, unless the class is known."""
+        if self.instance is not None and self.instance.classes_vary and viewer.sight[0] == viewer.who:
+            viewer.sight = (self.instance.visibility_class(viewer.who), viewer.sight[1])
+
+    def is_due(self, viewer: Viewer) -> bool:
+        """Return whether a viewer is missing a change, and either has credit for it or must have its access checked."""
+        live = self.live
+        behind = (viewer.epoch, viewer.index, viewer.held_version) != (live.epoch, live.index, viewer.version)
+        behind = behind or (self.shown is not None and viewer.presence not in (-1, self.shown.revision))
+        return behind and (viewer.credit_bytes > 0 or self.shows_others(viewer))
 
     def _carry_over(self, instance: Instance | None, *, continues: bool) -> None:
         """Keep the presence values if the new code has the same presence field. Otherwise all viewers receive a full view.

@@ -11,7 +11,6 @@ from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.proposals import alarms
-from cluster.shard.proposals.alarms import FIRINGS_MAX
 from cluster.shard.reads.fanout import Fanout
 from cluster.storage.engine import Batch
 from tests.core.waiting import SOURCE, answer, clocks, leader_of, make, send, view, with_clock
@@ -147,11 +146,6 @@ def test_many_alarms_that_are_due_at_once_are_paced_and_others_are_served_meanwh
     assert max(served) <= 20
     world.run(300)
     assert all(len(view(client, f"d{number}")["rung"]) == 8 for number in range(40))
-    leader = leader_of(world, "busy")
-    per_entry: dict[tuple[int, int], int] = {}
-    for shard, index, _offset in leader.marker.ran:
-        per_entry[shard, index] = per_entry.get((shard, index), 0) + 1
-    assert max(per_entry.values()) <= FIRINGS_MAX + 1
 
 
 def test_a_heap_that_is_cut_forgets_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -179,7 +173,9 @@ def test_a_heap_that_fills_from_the_index_forgets_nothing(monkeypatch: pytest.Mo
     cache.save_all(batch)
     leader.engine.write(batch)
     upgrades = Upgrades(leader.core.metadata, leader.core.programs, lambda code_hash: True, float)
-    leader_task = alarms.Alarms(cache, leader.core.metadata, leader.core.programs, leader.core.usage, Fanout(), upgrades)
+    leader_task = alarms.Alarms(
+        cache, leader.core.metadata, leader.core.programs, leader.core.usage, Fanout(), upgrades, lambda space: 0
+    )
     late_ms = world.wall_ms + 120_000
     rung = [command.key for _ in range(3) for command in leader_task.take(world.now_ms, late_ms)]
     assert sorted(rung) == keys

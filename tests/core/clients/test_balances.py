@@ -297,7 +297,7 @@ def test_a_worker_that_waits_for_a_payment_wakes_no_shard_without_asks() -> None
 def test_many_alarms_that_wait_for_a_payment_hold_up_no_other_space(monkeypatch: pytest.MonkeyPatch) -> None:
     """They filled the heap. Then the index was read from its beginning again, without end."""
     monkeypatch.setattr(alarms, "HEAP_MAX", 4)
-    monkeypatch.setattr(alarms, "FIRINGS_MAX", 2)
+    monkeypatch.setattr(alarms, "PREPARED_AT_ONCE", 2)
     shops = Shops(nodes=1, shards=1)
     shops.client.deploy("other", from_source(SOURCE).encode())
     shops.fund(40 * shops.cost)

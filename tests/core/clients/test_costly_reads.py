@@ -151,13 +151,17 @@ def test_a_shard_serves_other_documents_while_a_slow_viewer_catches_up(monkeypat
         return ask(*given)
 
     monkeypatch.setattr(Evaluator, "evaluate_row_policy", asked)
-    (client if cause == "its own command" else other).result(Kind.SEND, "a", "fill", {"least": 50}, **DESK)
+    sender = client if cause == "its own command" else other
+    sent = sender.submit(Kind.SEND, "a", "fill", {"least": 50}, **DESK)
+    if sender is other:
+        other.reply_to(sent)
     if cause == "credit":
         world.run_until(lambda: not client.node.core._schedule.to_apply)
         client.node.core.streams.grant(client.number, number, 1 << 20)
-        assert client.node.core._schedule.to_apply, "the viewer does not wait for the shard's next event"
-    else:
-        other.result(Kind.SEND, neighbour, "fill", {"least": 0}, **DESK)
+    other.result(Kind.SEND, neighbour, "fill", {"least": 0}, **DESK)
     assert len(view_of(client, number)["rows"]) == 60
+    if sender is client:
+        client.reply_to(sent)
+        assert len(view_of(client, number)["rows"]) == 10, "the reply does not overtake the delta"
     world.run_until(lambda: len(view_of(client, number)["rows"]) == 10)
     assert [failure.channel for failure in client.node.failures] == ["field rows"]

@@ -34,6 +34,7 @@ class Cluster:
             client.decide("require", protocol=4)
         self.world.run(500)
         self.leader = self.world.leader("a")
+        self.leader.skip_slow_start("add", "halt")
         self.followers = self.world.others(self.leader)
 
     def _spin(self, node):

@@ -43,7 +43,7 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     looping = [LoopingDocument(("burn", str(key)), 1_500) for key in range(9)] + [LoopingDocument(("echo", "a"), 1_000)]
     shares = FairShareAccounting()
     for key in ("once", "hot", "hot", "hot"):
-        shares.backoffs.exhausted(("burn", key), "eve@acme", "ring", 0.0, 100.0)
+        scheduler.backoffs.exhausted(("burn", key), "eve@acme", "ring", 0.0, 100.0)
     core = SimpleNamespace(
         work=work,
         shares=shares,

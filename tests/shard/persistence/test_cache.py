@@ -241,7 +241,7 @@ def test_a_state_that_does_not_load_is_damage() -> None:
     "look_at",
     [
         lambda parts: Alarms(
-            parts.cache, parts.metadata, parts.programs, parts.usage, parts.fanout, parts.batcher.upgrades
+            parts.cache, parts.metadata, parts.programs, parts.usage, parts.fanout, parts.batcher.upgrades, lambda space: 0
         )._of(("tally", "a"), 0, 1),
         lambda parts: Asks(parts.cache, parts.metadata, parts.usage, parts.traces)._pending(("tally", "a"), "bob@acme"),
         lambda parts: Connections(parts.cache, parts.fanout, WaitingWatches(), GRACE_MS)._find(("tally", "a")),

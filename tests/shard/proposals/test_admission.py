@@ -6,12 +6,12 @@ from collections import Counter
 
 import pytest
 
-from cluster.ids import LogIndex, NodeId
+from cluster.ids import LogIndex, NodeId, ShardId
 from cluster.session.client_events import OVERLOADED_MS
 from cluster.session.operations import Kind, Operation
-from cluster.shard.messages.ready import NOBODY
-from cluster.shard.model.fair_shares import HALF_LIFE_MS, KNOWN_MIN, FairShareAccounting
+from cluster.shard.model.fair_shares import KNOWN_MIN
 from cluster.shard.proposals.admission import COMMANDS_MAX, PATIENCE_MS, RETRY_MS_MAX, SLICE_MS, WAIT_MS_MAX, Admission, Refused
+from cluster.shard.scheduling.scheduler import Scheduler
 
 ROUND_MS = 5.0
 """How long an entry takes to be committed."""
@@ -30,8 +30,9 @@ class Leader:
         self.commit_ms = commit_ms
         self.batches_max = COMMANDS_MAX
         """An entry takes no more, as if they were large."""
-        self.shares = FairShareAccounting(lambda: self.now_ms)
-        self.admission = Admission(self.shares)
+        scheduler = Scheduler(clock=lambda: self.now_ms)
+        self.shares = scheduler.shares
+        self.admission = Admission(scheduler, ShardId(1))
         self.entries: list[list[Operation]] = []
         self.refused: list[Refused] = []
         self.applied_ms: dict[int, float] = {}
@@ -53,16 +54,12 @@ class Leader:
         """Refuse what is too much, and apply the next entry."""
         self.refused += self.admission.refuse(self.now_ms)
         self.now_ms += self.commit_ms
-        self.admission.wake(self.now_ms)
         if not self.admission.ready(LogIndex(self._last)):
             return
-        taken = self.admission.take(self.now_ms)
+        taken = self.admission.take(self.now_ms).arrived
         if left := taken[self.batches_max :]:
             self.admission.put_back(left, self.now_ms)
         entry = [operation for _, operations in taken[: self.batches_max] for operation in operations]
-        if not entry:
-            assert self.now_ms < self.admission.deadline_ms < self.now_ms + 60_000, "all that waits has to rest"
-            return
         self._last += 1
         self.admission.proposed(LogIndex(self._last))
         self.entries.append(entry)
@@ -81,7 +78,6 @@ class Leader:
         self.applied_ms.update(dict.fromkeys([operation.id for operation in entry], self.now_ms))
         if ran:
             self.shares.charge(self.now_ms, took_ms, {payer: (ran[payer], steps[payer]) for payer in ran})
-            self.shares.worked(self.now_ms, took_ms, ran.total())
         self.admission.applied(self.now_ms, took_ms, {operation.space for operation in entry})
 
     def run(self, for_ms: float) -> None:
@@ -90,8 +86,7 @@ class Leader:
             self.step()
 
     def waiting(self) -> list[str]:
-        queues = self.admission._spaces.queues.values()
-        return [name for space in queues for name, who in space.principals.queues.items() if who.commands]
+        return [flow.principal for flows in self.admission._queue.by_space() for flow in flows]
 
     def finish(self) -> None:
         while self.admission.commands:
@@ -204,7 +199,7 @@ def test_who_is_put_back_does_not_pay_twice():
     leader.send("bob", 40)
     proposed: Counter[str] = Counter()
     while proposed.total() < 40:
-        for stream, (operation,) in leader.admission.take(leader.now_ms):
+        for stream, (operation,) in leader.admission.take(leader.now_ms).arrived:
             if operation.id in unlucky:
                 unlucky.remove(operation.id)
                 leader.admission.put_back([(stream, [operation])], leader.now_ms)
@@ -216,7 +211,7 @@ def test_who_is_put_back_does_not_pay_twice():
 def test_the_commands_of_a_session_stay_in_order():
     leader = Leader({"ann": 7.0})
     numbers = [number for _ in range(5) for number in [*leader.send("ann", 9), *leader.send("ann", 2)]]
-    taken = leader.admission.take(leader.now_ms)
+    taken = leader.admission.take(leader.now_ms).arrived
     leader.admission.put_back(taken[1:], leader.now_ms)
     first = [operation.id for operation in taken[0][1]]
     leader.finish()
@@ -324,14 +319,6 @@ def test_what_the_cluster_sends_is_never_refused(sender: str):
     assert not leader.refused
 
 
-def test_what_the_leader_itself_asks_for_comes_first():
-    leader = Leader()
-    leader.send("ann", 1_000)
-    own = [Operation(0, Kind.CREATE.value, "chat", "new", "ann@acme")]
-    leader.admission.add([(NOBODY, own)], leader.now_ms)
-    assert leader.admission.take(leader.now_ms)[0] == (NOBODY, own)
-
-
 def test_the_number_of_commands_is_bounded_too():
     leader = Leader()
     leader.send("ann", COMMANDS_MAX + 10)
@@ -343,7 +330,7 @@ def test_the_number_of_commands_is_bounded_too():
 def test_everything_that_waits_is_given_back_in_order():
     leader = Leader()
     numbers = [number for user in ("ann", "ben", "ann", "cleo") for number in leader.send(user, 3)]
-    waiting = leader.admission.take_all()
+    waiting = leader.admission.take_all().arrived
     assert [operation.id for _, operations in waiting for operation in operations] == numbers
     assert leader.admission.calm(leader.now_ms)
     assert not leader.admission.ready(LogIndex(0))
@@ -367,20 +354,6 @@ def test_a_cheap_crowd_on_a_machine_that_is_slow_is_not_refused():
     assert not leader.refused
 
 
-@pytest.mark.parametrize(("others", "least", "most"), [(True, 0.2, 0.45), (False, 0.9, 1.0)])
-def test_commands_that_take_very_long_leave_much_of_the_time_to_others(others: bool, least: float, most: float):
-    leader = Leader({"greedy": 200.0})
-    began_ms = leader.now_ms
-    while leader.now_ms < began_ms + 30_000:
-        if not any("greedy" in who for who in leader.waiting()):
-            leader.send("greedy")
-        if others:
-            leader.send("ann")
-        leader.step()
-    ran = sum(operation.principal == "greedy@acme" for entry in leader.entries for operation in entry)
-    assert least < ran * 200 / 30_000 < most
-
-
 def test_one_who_waits_for_each_answer_is_never_refused():
     leader = Leader({"dear": 1_400.0})
     for _ in range(1_000):
@@ -389,14 +362,6 @@ def test_one_who_waits_for_each_answer_is_never_refused():
         leader.send("ann")
         leader.step()
     assert not leader.refused
-
-
-def test_commands_that_take_very_long_rest_only_until_the_others_have_left():
-    """The leader slept until they had their share again, for seconds in which the node had nothing to do."""
-    shares = FairShareAccounting()
-    shares.worked(0.0, 5_000.0, 1)
-    shares.worked(100.0, 1.0, 1)
-    assert shares.rests_until_ms == 100.0 + HALF_LIFE_MS
 
 
 def test_commands_bypass_the_queue_only_if_it_would_release_all_of_them_at_once():

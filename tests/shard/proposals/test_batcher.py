@@ -23,13 +23,14 @@ from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKi
 from cluster.shard.model.epochs import EPOCHS_SKIPPED
 from cluster.shard.persistence import cache
 from cluster.shard.persistence.cache import TOUCHED_AT_ONCE, DocumentCache
-from cluster.shard.proposals import batcher
 from cluster.shard.proposals.batcher import ENTRIES_AT_ONCE
+from cluster.shard.scheduling.permits import Permits
+from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import OPERATOR, SYSTEM_CODE, bundle_hash
 from cluster.shardmap.map import SYSTEM_KEY, SYSTEM_SPACE, bootstrap
 from tests.core.tally import BUNDLE, TallyInstance, TallyLoader, TallyProgram, session_id
 from tests.core.world import failure_of
-from tests.shard.parts import STREAM, TALLY, Parts, with_tally
+from tests.shard.parts import SHARD, STREAM, TALLY, Parts, with_tally
 
 
 def ready() -> Parts:
@@ -249,7 +250,7 @@ def with_many(count: int) -> tuple[Parts, list[str]]:
     return parts, keys
 
 
-def test_documents_that_need_new_code_get_it_in_entries_that_apply_soon_ends() -> None:
+def test_documents_that_need_new_code_are_checked_in_batches() -> None:
     parts, keys = with_many(3 * TOUCHED_AT_ONCE)
     for key in keys:
         parts.cache.touch(("tally", key))
@@ -259,36 +260,17 @@ def test_documents_that_need_new_code_get_it_in_entries_that_apply_soon_ends() -
     assert parts.cache.touched is NO_ENTRIES, "thousands of idle shards keep no empty list each"
 
 
-def test_large_documents_that_need_new_code_get_it_one_in_each_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(batcher, "UPGRADED_BYTES_AT_ONCE", 1)
+def test_an_upgrade_and_its_message_wait_while_another_upgrade_of_unknown_cost_is_in_flight() -> None:
     parts, keys = with_many(3)
-    for key in keys:
-        parts.cache.touch(("tally", key))
-    assert [[command.key for command in parts.make_entries()[1][0]] for _ in keys] == [[key] for key in keys]
-
-
-def test_messages_to_documents_that_need_new_code_are_in_entries_that_apply_soon_ends() -> None:
-    parts, keys = with_many(2 * TOUCHED_AT_ONCE)
-    _, entries = parts.make_entries(*[parts.operation(Kind.SEND, key, "add") for key in keys])
-    upgraded = [[command.key for command in commands if command.kind == CommandKind.UPGRADE] for commands in entries]
-    assert upgraded == [keys[:TOUCHED_AT_ONCE], keys[TOUCHED_AT_ONCE:]]
-
-
-def test_upgrades_at_the_head_of_an_entry_count_for_its_size() -> None:
-    parts, keys = with_many(2 * TOUCHED_AT_ONCE)
-    for key in keys[:TOUCHED_AT_ONCE]:
-        parts.cache.touch(("tally", key))
-    _, entries = parts.make_entries(*[parts.operation(Kind.SEND, key, "add") for key in keys[TOUCHED_AT_ONCE:]])
-    upgraded = [sum(command.kind == CommandKind.UPGRADE for command in commands) for commands in entries]
-    assert upgraded == [TOUCHED_AT_ONCE + 1, TOUCHED_AT_ONCE - 1]
-
-
-def test_creations_on_first_use_do_not_count_as_upgrades(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Messages to new documents would be proposed a few at a time."""
-    monkeypatch.setattr(TallyProgram, "creates_missing", True)
-    parts = ready()
-    _, entries = parts.make_entries(*[parts.operation(Kind.SEND, f"k{number}", "add") for number in range(3 * TOUCHED_AT_ONCE)])
-    assert [len(commands) for commands in entries] == [6 * TOUCHED_AT_ONCE]
+    scheduler = Scheduler()
+    scheduler.cost_of(("tally", CommandKind.SEND, "add")).window = 100
+    permits = Permits(scheduler, SHARD, lambda name: None)
+    operations = [parts.operation(Kind.SEND, key, "add") for key in keys]
+    made = parts.batcher.make_entries([(STREAM, operations)], parts.now_ms, ReadyBuilder(), permits=permits)
+    ((_, _, commands),) = made.entries
+    assert [(command.kind, command.key) for command in commands] == [(CommandKind.UPGRADE, "k000"), (CommandKind.SEND, "k000")]
+    assert [operation for _, operation, _ in made.waiting] == operations[1:]
+    assert list(parts.batcher.upgrades.in_flight) == [("tally", "k000")], "waiting has no side effect"
 
 
 def test_a_message_behind_a_creation_and_a_deletion_in_flight_creates_nothing(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -189,6 +189,8 @@ def classified(monkeypatch: pytest.MonkeyPatch) -> list[Principal]:
         return (int(who.agent[1:]) + sum(self.numbers)) % 2 == 0
 
     monkeypatch.setattr(TallyInstance, "classes_vary", True)
+    monkeypatch.setattr(TallyInstance, "reads_run_code", True, raising=False)
+    monkeypatch.setattr(TallyInstance, "rights_revision", property(lambda self: len(self.numbers)))
     monkeypatch.setattr(TallyInstance, "visibility_class", by_sum)
     return asked
 

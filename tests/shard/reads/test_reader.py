@@ -40,19 +40,16 @@ def test_a_view_that_takes_long_is_made_in_several_turns(monkeypatch: pytest.Mon
     monkeypatch.setattr(TallyInstance, "prepare", lambda instance, who: next(answers))
     waiting = WaitingReads(WaitingWatches())
     turn, read = ReadyBuilder(), parts.operation(Kind.READ, "a")
-    waiting.add(STREAM, read)
+    waiting.defer((STREAM, read))
     turns = 0
     while not turn.replies:
         turns += 1
-        context = waiting.begin()
-        assert context is not None
-        waiting.confirm(context, 1)
         unanswered = Unanswered()
-        for stream, operation in waiting.ready(1):
+        for stream, operation in waiting.next_deferred(("tally", "a")):
             parts.reader.run(stream, operation, turn, 1.0, unanswered)
-        assert unanswered.met_large is (turns < 3), "then it is time to look at the clock"
-        waiting.go_on(unanswered.begun)
-        assert len(waiting) == len(unanswered.begun)
+        for again in unanswered.deferred:
+            waiting.defer(again)
+        assert len(waiting) == (turns < 3)
     assert (turns, turn.replies[STREAM][0].failure) == (3, None)
 
 

@@ -1,6 +1,6 @@
 """Tests for the backoff of documents that keep exhausting their budget."""
 
-from cluster.shard.model.backoff import DELAY_MS_MAX, RESET_MS, BackedOff, Backoffs
+from cluster.shard.scheduling.backoff import DELAY_MS_MAX, RESET_MS, BackedOff, Backoffs
 
 GAME = ("game", "a")
 

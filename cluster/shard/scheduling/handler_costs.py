@@ -1,0 +1,132 @@
+"""Predicts what a handler's next run costs, and limits how many of its runs are in flight while that is uncertain."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from cluster.empty import NO_ENTRIES
+from cluster.ids import ShardId
+
+EXPENSIVE_MS: Final = 40.0
+"""The threshold for an expensive run. It delays all clients: a message passes several nodes, and may wait at each."""
+IDLE_MS: Final = 250.0
+"""After this long without activity, runs that are still in flight are assumed to be stuck in a shard without a quorum."""
+BURST_GAP_MS: Final = 25.0
+"""A burst of background commands has ended once none has been waiting or in flight for this long."""
+REMEMBERED_MS: Final = 120_000.0
+"""How long the costs of individual documents are kept after the last expensive run. It exceeds the longest backoff."""
+REMEMBERED_MAX: Final = 4_096
+SAMPLES: Final = 4
+"""The number of documents from which the cost in an unknown document is predicted."""
+_UNLIMITED: Final = 1 << 30
+
+
+class HandlerCost:
+    """A node's knowledge of one handler in one space.
+
+    The window works like TCP's congestion window. It starts at 1, doubles whenever it is used up by cheap runs, and returns to
+    1 after an unexpectedly expensive run.
+
+    background: whether no client causes the runs. One cause, such as a time or a changed link, then reaches many documents at
+    once, so each burst starts slowly. No other queue sizes these runs either, so the window also shrinks to two time slices.
+    known: the recent costs by (key, principal), and by (key, "") for any principal. Empty while all runs are cheap.
+    waiting: the shards with commands that wait for room in the window.
+    """
+
+    __slots__ = (
+        "_active_ms",
+        "_expensive_ms",
+        "_limit",
+        "_samples",
+        "_unknown_ms",
+        "background",
+        "in_flight",
+        "known",
+        "waiting",
+        "window",
+    )
+
+    def __init__(self, *, background: bool) -> None:
+        self.background = background
+        self.window = 1
+        self._limit = _UNLIMITED
+        """The largest window that the costs of the last entry justify."""
+        self.in_flight = 0
+        self.known: dict[tuple[str, str], float] = NO_ENTRIES
+        self.waiting: dict[ShardId, None] = {}
+        self._active_ms = self._expensive_ms = -math.inf
+        self._samples: dict[str, float] = NO_ENTRIES
+        """The costs of the latest runs that could not be predicted, by key."""
+        self._unknown_ms = 0.0
+
+    # -- slow start --------------------------------------------------------------------------------------------------
+
+    def room(self, now_ms: float) -> int:
+        """Return how many more runs may start."""
+        if self.waiting and not self.in_flight:
+            self._active_ms = now_ms
+        elif self.background and not self.in_flight and now_ms >= self._active_ms + BURST_GAP_MS:
+            self.window = 1
+        if now_ms >= self._active_ms + IDLE_MS:
+            self.in_flight = 0
+        return self.window - self.in_flight
+
+    @property
+    def reopens_ms(self) -> float:
+        """When a full window has room again, even if no run finishes."""
+        return self._active_ms + IDLE_MS
+
+    def start(self, now_ms: float) -> None:
+        """Count a run that was put into a log entry."""
+        self.in_flight += 1
+        self._active_ms = now_ms
+
+    def finish(self, now_ms: float, runs: int, *, applied: bool) -> None:
+        """Count runs that were applied or dropped. The costs of applied ones are already recorded."""
+        if applied:
+            grown = max(self.window, min(self.window + runs, 2 * max(self.in_flight, runs)))
+            self.window, self._limit = min(grown, self._limit), _UNLIMITED
+        self.in_flight = max(0, self.in_flight - runs)
+        self._active_ms = now_ms
+
+    def fit(self, runs: int, took_ms: float) -> None:
+        """Limit the window of a background handler to the runs that fit into two entries, one of which is being applied."""
+        if self.background:
+            self._limit = max(1, min(self._limit, int(2 * runs * EXPENSIVE_MS / took_ms)))
+
+    # -- prediction --------------------------------------------------------------------------------------------------
+
+    def expected_ms(self, key: str, principal: str = "") -> float:
+        """Return the expected cost of a run. It is 0 while the handler has had no expensive run."""
+        known = self.known
+        if not known:
+            return 0.0
+        return known.get((key, principal), known.get((key, ""), self._unknown_ms))
+
+    def record(self, key: str, principal: str, now_ms: float, took_ms: float) -> None:
+        """Record the cost of one run. Cheap runs need to be recorded only while `known` is not empty."""
+        if took_ms >= EXPENSIVE_MS:
+            self._expensive_ms = now_ms
+        elif now_ms > self._expensive_ms + REMEMBERED_MS:
+            self.known = self._samples = NO_ENTRIES
+            self._unknown_ms = 0.0
+            return
+        unexpected = took_ms >= EXPENSIVE_MS > self.expected_ms(key, principal)
+        if unexpected or (key, "") not in self.known:
+            self._sample(key, took_ms)
+        if unexpected:
+            self.window = self._limit = 1
+        if unexpected and (key, "") in self.known:  # whatever has changed may have reached the other cheap documents too
+            self.known = {who: ms for who, ms in self.known.items() if ms >= EXPENSIVE_MS}
+        known = self.known = self.known or {}
+        for who in {(key, ""): None, (key, principal): None}:
+            known[who] = max(took_ms, known.pop(who, 0.0) / 2)
+        while len(known) > REMEMBERED_MAX:
+            del known[next(iter(known))]
+
+    def _sample(self, key: str, took_ms: float) -> None:
+        """Update the prediction for unknown documents. It is the second highest cost, so one bad document cannot raise it."""
+        others = [(other, ms) for other, ms in self._samples.items() if other != key]
+        self._samples = dict([*others[1 - SAMPLES :], (key, took_ms)])
+        self._unknown_ms = sorted([0.0, *self._samples.values()])[-2]

@@ -1,0 +1,189 @@
+"""Decides when a shard runs read-only author code: gates, policies, views and exports.
+
+Cheap code runs at once, wherever it is needed. If the code is expected to be expensive, or the shard has used up its time
+slice, the caller instead registers a task for the document. Tasks are served in fair order, one run at a time, so they delay
+only their own document.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+from cluster.documents.meter import METER
+from cluster.ids import SYSTEM_SHARD, Name, ShardId
+from cluster.shard.messages.ready import ReadyBuilder
+from cluster.shard.model.fair_shares import payer_of
+from cluster.shard.scheduling.fair_queue import FairQueue, Flow
+from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS
+from cluster.shard.scheduling.scheduler import READ, Claimant, Scheduler
+
+VIEWS: Final = "views"
+"""Everything that runs for a client or a linking document."""
+EXPORTS: Final = "exports"
+"""The exports to aggregates, which are also part of each checkpoint."""
+_RETRY: Final = "retry"
+
+DIRECT_MS: Final = EXPENSIVE_MS
+"""How much code runs in arrival order, before the rest of a backlog is queued."""
+TURN_MS: Final = 5.0
+"""How long queued tasks run in one turn."""
+
+Task = Callable[[Name, ReadyBuilder], bool]
+"""Makes at most one run for a document, and returns whether it has more to do."""
+
+
+class _Tasks(Flow):
+    """The tasks of one document for one kind of code, which take turns."""
+
+    __slots__ = ("_scheduler", "document", "tasks", "what")
+
+    def __init__(self, document: Name, what: str, scheduler: Scheduler, now_ms: float) -> None:
+        space, key = document
+        super().__init__(space, (key, what), scheduler.shares.space(space, now_ms).principal(payer_of(key), now_ms))
+        self._scheduler = scheduler
+        self.document = document
+        self.what = what
+        self.tasks: dict[Task, None] = {}
+
+    @property
+    def expected_ms(self) -> float:
+        return self._scheduler.expected_read_ms(self.document, self.what)
+
+
+class ReadScheduler:
+    """The gate through which one shard runs read-only author code, and the queue of the code that must wait."""
+
+    __slots__ = ("_began_ms", "_exhaustions", "_granted", "_queue", "_shard", "_spent_ms", "scheduler")
+
+    def __init__(self, scheduler: Scheduler | None = None, shard: ShardId = SYSTEM_SHARD) -> None:
+        self.scheduler = scheduler or Scheduler()
+        self._shard = shard
+        self._queue: FairQueue[_Tasks] | None = None
+        self._granted: tuple[Name, str] | None = None
+        self._spent_ms = 0.0
+        self._began_ms = 0.0
+        self._exhaustions = 0
+
+    # -- running code ------------------------------------------------------------------------------------------------
+
+    def start(self, document: Name, what: str = VIEWS) -> bool:
+        """Return whether the document's code may run now. If so, call `stop` afterward. Otherwise call `defer`."""
+        if self._granted == (document, what):
+            self._granted = None
+        elif (
+            self._spent_ms >= DIRECT_MS
+            or (self._queue is not None and self._queue.find(document[0], (document[1], what)) is not None)
+            or self.scheduler.expected_read_ms(document, what) >= EXPENSIVE_MS
+        ):
+            return False
+        self._began_ms, self._exhaustions = self.scheduler.clock(), METER.exhaustions
+        return True
+
+    def stop(self, document: Name, principal: object = "", what: str = VIEWS) -> None:
+        """Account for the code that has run since `start`. `principal` is the last viewer for whom it ran."""
+        scheduler = self.scheduler
+        now_ms = scheduler.clock()
+        took_ms = scheduler.record_read(document, what, now_ms, now_ms - self._began_ms)
+        self._spent_ms += took_ms
+        if took_ms >= EXPENSIVE_MS and METER.exhaustions != self._exhaustions and what == VIEWS:
+            scheduler.backoffs.exhausted(document, str(principal), what, now_ms, took_ms)
+
+    def backoff_ms(self, document: Name, principal: object) -> float:
+        """Return how much longer the document's views must not run for a principal, or 0."""
+        backoffs = self.scheduler.backoffs
+        if document not in backoffs.streaks:
+            return 0.0
+        return max(0.0, backoffs.until_ms(document, str(principal)) - self.scheduler.clock())
+
+    # -- queued tasks ------------------------------------------------------------------------------------------------
+
+    def defer(self, document: Name, task: Task, what: str = VIEWS) -> None:
+        """Queue a task, unless it is queued already. Its first call of `start` in each of its turns succeeds."""
+        self._flow(document, what).tasks[task] = None
+
+    def retry(self, document: Name, task: Task, after_ms: float) -> None:
+        """Queue a task that runs no code, for the end of a backoff."""
+        flow = self._flow(document, _RETRY)
+        flow.tasks[task] = None
+        assert self._queue is not None
+        self._queue.suspend(flow, document, self.scheduler.clock() + after_ms)
+
+    def _flow(self, document: Name, what: str) -> _Tasks:
+        if self._queue is None:
+            self._queue = FairQueue(self.scheduler, Claimant(self._shard, reads=True))
+        flow = self._queue.find(document[0], (document[1], what))
+        if flow is None:
+            now_ms = self.scheduler.clock()
+            flow = self._queue.add(_Tasks(document, what, self.scheduler, now_ms), now_ms)
+            self.scheduler.notified[self._shard] = None
+        return flow
+
+    @property
+    def at_rest(self) -> bool:
+        """Whether no task is queued."""
+        return self._queue is None
+
+    @property
+    def runnable(self) -> bool:
+        """Whether `run` has work to do now."""
+        return self._queue is not None and self._queue.first() is not None
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `wake` may next make a task runnable."""
+        return math.inf if self._queue is None or self.runnable else self._queue.deadline_ms
+
+    def wake(self) -> None:
+        """Resume the tasks whose wait is over."""
+        if self._queue is not None:
+            self._queue.wake(self.scheduler.clock())
+
+    def clear(self) -> None:
+        """Drop all tasks, because the replica has stopped."""
+        self._queue = None
+
+    def end_backoffs(self) -> bool:
+        """Retry the tasks that wait for a backoff, which a deployment may have ended. Return whether any task is queued."""
+        if self._queue is not None:
+            self._queue.resume_timed()
+        return self._queue is not None
+
+    def run(self, turn: ReadyBuilder, *, caught_up: bool) -> None:
+        """Serve queued tasks for one time slice.
+
+        caught_up: whether all other read-only work has been run or queued, so that new work may run directly again.
+        """
+        queue = self._queue
+        if queue is not None:
+            clock, lane, claimant = self.scheduler.clock, self.scheduler.lane, Claimant(self._shard, reads=True)
+            ends_ms = (now_ms := clock()) + TURN_MS
+            while (flow := queue.first()) is not None:
+                if flow.expected_ms < EXPENSIVE_MS:
+                    self._serve(queue, flow, turn)
+                elif lane.due_ms(claimant, now_ms) > now_ms:
+                    queue.await_lane(flow, self.scheduler.cost_of((flow.space, READ, flow.what)), flow.document[1])
+                else:
+                    lane.take_turn(claimant)
+                    self._serve(queue, flow, turn)
+                    self.scheduler.notify_next()
+                if (now_ms := clock()) >= ends_ms:
+                    break
+            queue.wake(now_ms)
+            if not queue:
+                self._queue = None
+        if caught_up:
+            self._spent_ms = 0.0
+
+    def _serve(self, queue: FairQueue[_Tasks], flow: _Tasks, turn: ReadyBuilder) -> None:
+        task = next(iter(flow.tasks))
+        del flow.tasks[task]
+        self._granted = (flow.document, flow.what)
+        try:
+            if task(flow.document, turn):
+                flow.tasks[task] = None
+        finally:
+            self._granted = None
+            if not flow.tasks:
+                queue.remove(flow)

@@ -1,0 +1,178 @@
+"""The node-wide state of the scheduler, and the measurement of runs from which it learns."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+from cluster.documents.runtime import Code
+from cluster.empty import NO_ENTRIES
+from cluster.errors import Overloaded
+from cluster.ids import Name, ShardId
+from cluster.shard.model.document import LiveDocument, Ran
+from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.model.fair_shares import FairShareAccounting, payer_of
+from cluster.shard.model.usage import MESSAGE_STEPS
+from cluster.shard.scheduling.backoff import Backoffs
+from cluster.shard.scheduling.handler_costs import EXPENSIVE_MS, HandlerCost
+from cluster.shard.scheduling.slow_lane import SHARE, SlowLane
+
+NOTABLE_MS: Final = 1.0
+"""Shorter runs are not examined, unless their handler has also had expensive ones."""
+READ: Final = 0
+"""The kind of all read-only code. It differs from every `CommandKind`."""
+
+Handler = tuple[str, int, str]
+"""A space, a kind of run, and a name that distinguishes the handlers of that kind."""
+
+_SEND, _ANSWER, _UPGRADE = int(CommandKind.SEND), int(CommandKind.ANSWER), int(CommandKind.UPGRADE)
+_BY_CLIENTS: Final = frozenset(map(int, (_SEND, _ANSWER, CommandKind.CREATE, CommandKind.DELETE, CommandKind.IMPORT)))
+_TIMEOUT: Final = "timeout"
+
+
+class Claimant(NamedTuple):
+    """A user of the slow lane: the commands or the reads of a shard."""
+
+    shard: ShardId
+    reads: bool
+
+
+def handler_of(space: str, kind: int, channel: str, principal: str) -> Handler:
+    """Return the handler that a command runs, as far as the command reveals it."""
+    if kind == _SEND:
+        return space, kind, channel
+    return space, kind, _TIMEOUT if kind == _ANSWER and principal == TIME_PRINCIPAL else ""
+
+
+class Scheduler:
+    """The state that all shards of a node share, because they share its event loop.
+
+    clock: returns monotonic milliseconds.
+    turn_cpu_ms: returns the CPU time of the current turn. No run is charged more, so a stalled process blames no document.
+    handlers: the handlers that have run or been proposed since their space's last deployment.
+    notified: the shards whose suspended work may be able to proceed. The node core steps them.
+    """
+
+    __slots__ = ("_inline_ms", "_turn_cpu_ms", "_wary", "backoffs", "clock", "handlers", "lane", "notified", "shares")
+
+    def __init__(
+        self,
+        shares: FairShareAccounting | None = None,
+        clock: Callable[[], float] = float,
+        turn_cpu_ms: Callable[[], float] = lambda: math.inf,
+    ) -> None:
+        self.shares = shares or FairShareAccounting(clock)
+        self.clock = clock
+        self._turn_cpu_ms = turn_cpu_ms
+        self.lane = SlowLane()
+        self.backoffs = Backoffs()
+        self.handlers: dict[Handler, HandlerCost] = {}
+        self.notified: dict[ShardId, None] = {}
+        self._wary: set[str] = set()
+        """The spaces that have had an expensive command, in which cheap commands must therefore be recorded too."""
+        self._inline_ms: dict[str, float] = {}
+        """When each space's inline code is back within its share."""
+
+    def cost_of(self, handler: Handler) -> HandlerCost:
+        """Return what is known about a handler, creating the record if necessary."""
+        cost = self.handlers.get(handler)
+        if cost is None:
+            _, kind, name = handler
+            cost = self.handlers[handler] = HandlerCost(
+                background=kind not in _BY_CLIENTS or (kind, name) == (_ANSWER, _TIMEOUT)
+            )
+        return cost
+
+    def deployed(self, space: str) -> None:
+        """Forget what a space's earlier code cost."""
+        for handler in [handler for handler in self.handlers if handler[0] == space]:
+            self.handlers.pop(handler).known = NO_ENTRIES  # for the flows that still refer to it
+        self._wary.discard(space)
+        self._inline_ms.pop(space, None)
+        self.backoffs.forget(space)
+
+    def notify_next(self) -> None:
+        """Wake the shard that is next in the slow lane, which may open earlier than that shard expects."""
+        if isinstance(first := self.lane.first, Claimant):
+            self.notified[first.shard] = None
+
+    def record_entry(
+        self,
+        commands: Sequence[LogCommand],
+        rows: Sequence[tuple[LiveDocument, Ran]],
+        spent_ms: Mapping[Name, float],
+        *,
+        leads: bool,
+    ) -> None:
+        """Learn from an applied entry. `spent_ms` has the time that each of its documents took."""
+        now_ms, total_ms = self.clock(), sum(spent_ms.values())
+        if total_ms < EXPENSIVE_MS and not (self._wary and any(space in self._wary for space, _ in spent_ms)):
+            if spent_ms:
+                self.lane.note_cheap(next(iter(spent_ms)), now_ms)
+            return
+        scale = self._charged_ms(total_ms) / total_ms if total_ms else 1.0
+        outcomes = {offset: outcome for _, ran in rows for offset, outcome in zip(ran.offsets, ran.outcomes, strict=True)}
+        weights = [MESSAGE_STEPS + (outcomes[offset].steps if offset in outcomes else 0) for offset in range(len(commands))]
+        steps: dict[Name, int] = {}
+        for command, weight in zip(commands, weights, strict=True):
+            steps[command.space, command.key] = steps.get((command.space, command.key), 0) + weight
+        batches: dict[HandlerCost, list[float]] = {}
+        for offset, command in enumerate(commands):
+            name = (command.space, command.key)
+            took_ms = scale * spent_ms.get(name, 0.0) * weights[offset] / steps[name]
+            cost = self.cost_of(handler_of(command.space, command.kind, command.channel, command.principal))
+            batches.setdefault(cost, []).append(took_ms)
+            if took_ms >= EXPENSIVE_MS or cost.known:
+                cost.record(command.key, command.principal, now_ms, took_ms)
+            if took_ms < EXPENSIVE_MS:
+                self.lane.note_cheap(name, now_ms)
+                continue
+            self._wary.add(command.space)
+            self.lane.note_expensive(now_ms, took_ms)
+            exhausted = offset in outcomes and outcomes[offset].code is Code.BUDGET
+            if exhausted and leads and cost.background and command.kind != _UPGRADE:  # a failed upgrade is not retried
+                self.backoffs.exhausted(name, command.principal, CommandKind(command.kind).name.lower(), now_ms, took_ms)
+        for cost, each_ms in batches.items():
+            if sum(each_ms) > EXPENSIVE_MS:
+                cost.fit(len(each_ms), sum(each_ms))
+
+    def record_read(self, document: Name, what: str, now_ms: float, took_ms: float) -> float:
+        """Learn from a run of read-only code, and return the time that it is charged."""
+        space, key = document
+        cost = self.handlers.get((space, READ, what))
+        took_ms = self._charged_ms(took_ms)
+        if took_ms >= EXPENSIVE_MS:
+            self.cost_of((space, READ, what)).record(key, "", now_ms, took_ms)
+            self.lane.note_expensive(now_ms, took_ms, document)
+        else:
+            self.lane.note_cheap(document, now_ms)
+            if cost is not None and cost.known:
+                cost.record(key, "", now_ms, took_ms)
+        if took_ms >= NOTABLE_MS:
+            self.shares.charge_one(space, payer_of(key), now_ms, took_ms)
+        return took_ms
+
+    def expected_read_ms(self, document: Name, what: str) -> float:
+        """See `HandlerCost.expected_ms`."""
+        cost = self.handlers.get((document[0], READ, what))
+        return 0.0 if cost is None else cost.expected_ms(document[1])
+
+    @contextmanager
+    def inline(self, space: str) -> Iterator[None]:
+        """Run a gate whose caller cannot wait for a turn. Raises Overloaded while the space's gates exceed their share."""
+        began_ms = self.clock()
+        free_ms = max(self._inline_ms.get(space, began_ms), began_ms)
+        if (excess_ms := free_ms - began_ms - EXPENSIVE_MS / SHARE) > 0:
+            raise Overloaded(
+                f"the gates of space {space} are too slow", retry_after_ms=math.ceil(excess_ms), bound="gate_share"
+            )
+        try:
+            yield
+        finally:
+            self._inline_ms[space] = free_ms + self._charged_ms(self.clock() - began_ms) / SHARE
+
+    def _charged_ms(self, took_ms: float) -> float:
+        """Exclude stalls from a long duration. Reading the CPU clock is too slow for short ones."""
+        return took_ms if took_ms < EXPENSIVE_MS else min(took_ms, self._turn_cpu_ms())
