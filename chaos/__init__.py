@@ -8,6 +8,7 @@ detection/  measures how many former bugs the simulator and the generated tests 
 gossip/     a simulator for gossip alone, with up to a thousand nodes
 privacy/    noninterference tests: generated documents run in two worlds that differ only in hidden values
 programs/   generated document programs, which are compared with CPython and across reloads
+runaways/   every trigger of author code with an endless loop, and how long a healthy document waits
 authored/   chaos tests that authors write for their own documents
 live/       clusters of real processes, with real faults
 bench/      the benchmarks of `moot bench`
