@@ -8,7 +8,8 @@ rooms/        message rate, latency and CPU time of many small rooms over WebSoc
 http.py       the CPU cost of an HTTP POST, compared with the same message over gRPC
 failover.py   write unavailability when a leader is killed, paused or transferred, optionally compared with etcd
 flood.py      the throughput of other principals while one principal floods a node
-runaways.py   the latency of a document while code in its shard's other documents loops forever
+runaways.py   the latency of a document while code in its shard's other documents loops forever, for every trigger
+unmetered_runaways.py  the same without step metering, for one runaway at a time
 strangers.py  the memory that unauthenticated clients can tie up, and their effect on other clients
 recover.py    the restart time of a cluster that must replay its whole log
 idle.py       the CPU and memory cost of thousands of idle Raft groups
@@ -32,7 +33,8 @@ Supporting modules and baselines:
 measuring.py  shared utilities, and the interface of a benchmark
 lists.py      the load generator of `query`
 pages.py      the load generator of `watch`: many WebSockets in a separate process
-runaway_document.py  the document type of `runaways`
+runaway_clients.py  the clients of `runaways`
+runaway_document.py  the document type of `unmetered_runaways`
 relay.py      the document type of `links`
 grpc_shop.py  the baseline of `services`, without Moot
 load.py       the load generator of `send` and `grow`, a separate process

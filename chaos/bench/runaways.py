@@ -1,125 +1,117 @@
-"""Measures a document's latency while other documents in its shard run non-terminating code: `moot bench runaways`.
+"""Measures the cells of `chaos.runaways` on three real nodes with default limits: `moot bench runaways`.
 
-Step metering is disabled, so only the time and memory guard stops the runaway code. One client sends continuously to the
-healthy neighbour while another triggers the runaways sequentially.
+Waits are measured in the CPU time of the shard's leader, so other load on the machine does not change them.
 """
 
 from __future__ import annotations
 
 import asyncio
-import itertools
+import contextlib
+import shutil
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-from chaos.bench import runaway_document
-from chaos.bench.measuring import RunFailed, Say
+from chaos.bench.measuring import RunFailed, Say, cpu_s
+from chaos.bench.runaway_clients import LiveClients, write_webhook_secrets
 from chaos.live.processes import LiveCluster
+from chaos.runaways import subjects
+from chaos.runaways.bundles import bundle_of
+from chaos.runaways.cells import Cell
+from chaos.runaways.recipes import NEIGHBOUR_KEY, OTHER_SPACE, PROBES, SPACE, Probe, play
 from cluster.client import Client
-from cluster.errors import BudgetExceeded, PermissionDenied
-from cluster.local.examples import example
+from cluster.documents.runtime import Settings as Limits
+from cluster.errors import BudgetExceeded, ClusterError
 from cluster.local.local_cluster import exited
-from cluster.overview.status import overview_data
+from cluster.session.client_events import Settings
+from cluster.session.operations import Kind
 
-SPACE: Final = "bug"
-NEIGHBOUR: Final = ("counter", "neighbour")
-SETTINGS: Final[dict[str, str | int]] = {"meter_hook": 1, "placement": "off"}
-PAUSE_S: Final = 0.02
-"""The interval between messages to the neighbour."""
-_SHOWN: Final = {"view": "summary", "field policy": "total", "row policy": "rows", "gate": "summary"}
-"""The member of the view that each kind of read guards or computes."""
+GAUGE_SPACE: Final = "gauge"
+PAUSE_S: Final = 0.1
+"""The pause between a neighbour's reply and its next request."""
+PATIENCE_S: Final = 60.0
+"""A neighbour gives up after this long, and its wait so far is reported."""
+PATIENT: Final = Settings(operation_timeout_ms=600_000, reply_timeout_ms=300_000, lost_reply_ms=600_000)
 
-
-class Case(NamedTuple):
-    """One case of the benchmark for non-terminating document code.
-
-    It names a function in `runaway_document.BUGS`, and the place in the document that calls that function.
-    """
-
-    name: str
-    place: str
-
-    @property
-    def key(self) -> str:
-        return f"{self.name}-{self.place.replace(' ', '-')}"
+CpuTime = Callable[[], float]
 
 
-def _cases() -> list[Case]:
-    """Every interruptible bug as a handler, and those that only read also as a view or a policy."""
-    bugs = [name for name in runaway_document.BUGS if name != "stick_in_c"]
-    reading = bugs[: bugs.index("write_field")]
-    policies = itertools.cycle(("field policy", "row policy", "gate"))
-    return [
-        *[Case(name, "handler") for name in bugs],
-        *[Case(name, "view") for name in reading[4:]],
-        *[Case(name, next(policies)) for name in reading[:15]],
-    ]
-
-
-CASES: Final = _cases()
-
-
-async def bench_runaways(folder: Path, say: Say, *, count: int) -> dict[str, Any]:
-    """Run `count` of the CASES in an empty directory, with the default limits. Raises RunFailed."""
-    async with LiveCluster(folder, shards=1, settings=SETTINGS) as live:
-        await prepare(live)
-        rows = await run_away(live, [CASES[place * len(CASES) // count] for place in range(count)], say)
-    return {"runaways": rows, "longest_wait_ms": max(row["wait_ms"] for row in rows)}
-
-
-async def prepare(live: LiveCluster) -> None:
-    """Deploy both document types, and create the neighbour."""
-    await live.deploy(SPACE, Path(runaway_document.__file__))
-    await live.deploy(NEIGHBOUR[0], example("counter"))
-    async with live.client() as client:
-        await client.create(*NEIGHBOUR)
-
-
-async def run_away(live: LiveCluster, cases: Sequence[Case], say: Say) -> list[dict[str, Any]]:
-    """Trigger each runaway. Returns how each was stopped, and the neighbour's highest latency in the meantime.
-
-    Raises RunFailed if a runaway is not stopped, a node exits, or a shard halts.
-    """
+async def bench_runaways(folder: Path, say: Say, *, cells: Sequence[Cell], seconds: float) -> dict[str, Any]:
+    """Measure each cell for `seconds` on a new cluster. Raises RunFailed if a node exits or a neighbour gets an error."""
     rows = []
-    async with live.client() as author, live.client() as neighbour, live.client(principal=runaway_document.VICTIM) as victim:
-        for number, case in enumerate(cases, 1):
-            say(f"runaway {number}/{len(cases)}: {case.name} in a {case.place}")
-            await author.create(SPACE, case.key, case._asdict())
-            ended = asyncio.ensure_future(_trigger(victim, case))
+    for number, cell in enumerate(cells, 1):
+        say(f"cell {number}/{len(cells)}: {cell}")
+        settings = {"placement": "off", "webhook_secrets": str(write_webhook_secrets(folder))}
+        async with LiveCluster(folder / "cluster", shards=1, settings=settings, http=True) as live:
             try:
-                wait_s = await _longest_wait(neighbour, ended)
-            finally:
-                ended.cancel()
-            rows.append({**case._asdict(), "ended": ended.result(), "wait_ms": round(wait_s * 1000)})
+                rows.append(await _measure(live, cell, seconds))
+            except ClusterError as error:
+                raise RunFailed(f"{cell}: {exited(live.local) or error}") from error
             if dead := exited(live.local):
-                raise RunFailed(f"{case.key} ended a node: {dead}")
-    if halted := (await overview_data([live.place(node) for node in live.nodes]))["halted"]:
-        raise RunFailed(f"shard {halted[0]['shard']} has halted on {halted[0]['node_id']}: {halted[0]['cause']}")
-    return rows
+                raise RunFailed(f"{cell} ended a node: {dead}")
+        shutil.rmtree(folder / "cluster")
+    longest = {f"longest_{key}": max(row[key] for row in rows) for key in ("wait_ms", "wait_budgets")}
+    return {"runaways": rows, **longest}
 
 
-async def _trigger(client: Client, case: Case) -> str:
-    """Run one case. Returns the limit that ended a handler, `denied` for a gate, or `hidden` for a view or a field."""
-    try:
-        if case.place == "handler":
-            await client.send(SPACE, case.key, "run", {})
-        elif not (await client.read(SPACE, case.key)).value.get(_SHOWN[case.place]):
-            return "hidden"
-    except BudgetExceeded as error:
-        return error.details["limit"]
-    except PermissionDenied:
-        return "denied"
-    raise RunFailed(f"{case.key} was answered without an error")
+async def _measure(live: LiveCluster, cell: Cell, seconds: float) -> dict[str, Any]:
+    code = partial(bundle_of, cell.code, cell.bug_steps(Limits().steps_max))
+    await live.deploy_bundle(SPACE, code())
+    await live.deploy_bundle(OTHER_SPACE, bundle_of(subjects.HEALTHY))
+    await live.deploy_bundle(GAUGE_SPACE, bundle_of(getattr(subjects.HANDLERS, cell.language)))
+    leader = await live.leader_of(SPACE, NEIGHBOUR_KEY)
+    cpu_time = partial(cpu_s, live.process(leader))
+    async with live.client(leader, settings=PATIENT) as others, live.client(leader, settings=PATIENT) as client:
+        budget_s = await _budget_s(others, cpu_time)
+        for probe in PROBES.values():
+            await _ask(others, probe)
+        with contextlib.closing(LiveClients(live, leader, client, partial(code, version=2))) as clients:
+            await play(clients, cell.trigger.recipe, cell.runs)
+            began_s, ends_s = cpu_time(), time.monotonic() + seconds + cell.trigger.delay_ms / 1000
+            waits_s = await asyncio.gather(*(_longest_wait(others, probe, cpu_time, ends_s) for probe in PROBES.values()))
+            spent_s = cpu_time() - began_s
+    return {
+        "name": "slow loop" if cell.trigger.fits else "endless loop",
+        "place": cell.name,
+        "ended": "finished" if cell.trigger.fits else "steps",
+        "language": cell.language,
+        "runs": cell.runs,
+        "budget_ms": round(budget_s * 1000),
+        "spent_budgets": round(spent_s / budget_s, 1),
+        "wait_ms": round(max(waits_s) * 1000),
+        "wait_budgets": round(max(waits_s) / budget_s, 2),
+    }
 
 
-async def _longest_wait(client: Client, ended: asyncio.Future[str]) -> float:
-    """Send to the neighbour until the runaway has ended, and once more."""
+async def _budget_s(client: Client, cpu_time: CpuTime) -> float:
+    """The leader's CPU time for one run that exhausts its budget."""
+    spent_s = []
+    for key in ("cold", "warm"):  # the first run also loads the code
+        began_s = cpu_time()
+        with contextlib.suppress(BudgetExceeded):
+            await client.send(GAUGE_SPACE, key, "run")
+        spent_s.append(cpu_time() - began_s)
+    return min(spent_s)
+
+
+async def _longest_wait(client: Client, probe: Probe, cpu_time: CpuTime, ends_s: float) -> float:
+    """Repeat a neighbour's request until `ends_s`. Returns the most CPU time that the leader used during one."""
     longest_s = 0.0
-    while True:
-        is_last, began_s = ended.done(), time.perf_counter()
-        await client.send(*NEIGHBOUR, "add", {"amount": 1})
-        longest_s = max(longest_s, time.perf_counter() - began_s)
-        if is_last:
-            return longest_s
-        await asyncio.wait([ended], timeout=PAUSE_S)
+    while time.monotonic() < ends_s:
+        began_s = cpu_time()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(_ask(client, probe), PATIENCE_S)
+        longest_s = max(longest_s, cpu_time() - began_s)
+        await asyncio.sleep(PAUSE_S)
+    return longest_s
+
+
+async def _ask(client: Client, probe: Probe) -> None:
+    document = client.acting_as(probe.who).document(probe.space, NEIGHBOUR_KEY)
+    if probe.kind is Kind.WATCH:
+        async with document.watch() as watch:
+            await anext(watch)
+    else:
+        await (document.send("add") if probe.kind is Kind.SEND else document.read())

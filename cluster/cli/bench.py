@@ -204,21 +204,64 @@ def flood(
 
 @command
 def runaways(
-    count: Annotated[int, typer.Option("--count", help="Number of runaway cases to run.", min=1, max=50)] = 50,
+    trigger: Annotated[
+        list[str] | None, typer.Option("--trigger", help="What runs the code, such as alarms. Repeatable. Default: all.")
+    ] = None,
+    language: Annotated[
+        list[str] | None, typer.Option("--language", help="python or javascript. Repeatable. Default: both.")
+    ] = None,
+    runs: Annotated[
+        list[int] | None, typer.Option("--runs", help="Number of runs. Repeatable. Default: 1, 10 and 100.", min=1, max=100)
+    ] = None,
+    seconds: Seconds = 15.0,
+    count: Annotated[
+        int | None,
+        typer.Option("--count", help="Run this many single runaways without step metering instead.", min=1, max=50),
+    ] = None,
     folder: InFolder = None,
 ) -> Exit:
     """Measure how long runaway handlers, views and policies delay another document on the same shard.
 
-    Three nodes run with the default limits but without step metering, so only the limits on CPU time and memory stop runaway
-    code.
+    Each combination of a trigger, a language and a number of runs gets three new nodes with the default limits. All
+    combinations together take hours. A delay is measured in the leader's CPU time, and shown in budgets: multiples of one run
+    that uses all its steps.
 
-    Exit codes: 0 the longest delay was at most 2 s. 1 it was longer, a node exited, or a shard halted. 2 invalid usage.
+    With --count, only the limits on CPU time and memory stop runaway code, and delays are measured in elapsed time.
 
-    Example: moot bench runaways --count 10
+    Exit codes: 0 the longest delay was at most 3 budgets, or 2 s with --count. 1 it was longer, a node exited, or a shard
+    halted. 2 invalid usage.
+
+    Example: moot bench runaways --trigger alarms --language python --runs 10
     """
     from chaos.bench.runaways import bench_runaways
+    from chaos.runaways.cells import WAIT_BUDGETS_MAX, cells
 
-    found = measured(bench_runaways, folder, count=count)
+    if count is not None:
+        if trigger or language or runs:
+            raise WrongUsage("--count cannot be combined with --trigger, --language or --runs")
+        return _unmetered_runaways(folder, count)
+    try:
+        chosen = cells(trigger or (), language or (), runs or ())
+    except ValueError as error:
+        raise WrongUsage(str(error)) from None
+    if omitted := sorted({cell.name for cell in chosen if cell.trigger.secure}):
+        _tell(f"omitted, because the nodes are not secure: {', '.join(omitted)}")
+    if not (chosen := [cell for cell in chosen if not cell.trigger.secure]):
+        raise WrongUsage("none of these combinations can be measured")
+    found = measured(bench_runaways, folder, cells=chosen, seconds=seconds)
+    shown = table("trigger", "language", ">runs", ">budget ms", ">budgets spent", ">budgets waited")
+    for row in found["runaways"]:
+        budgets = f"{row['spent_budgets']:.1f}", f"{row['wait_budgets']:.2f}"
+        shown.add(row["place"], row["language"], str(row["runs"]), f"{row['budget_ms']:,}", *budgets)
+    out.print(shown)
+    say(f"\nlongest wait of a neighbour: {found['longest_wait_budgets']:.2f} budgets")
+    return Exit.DONE if found["longest_wait_budgets"] <= WAIT_BUDGETS_MAX else Exit.NO
+
+
+def _unmetered_runaways(folder: Path | None, count: int) -> Exit:
+    from chaos.bench.unmetered_runaways import bench_unmetered_runaways
+
+    found = measured(bench_unmetered_runaways, folder, count=count)
     shown = table("runaway", "in", "ended", ">the neighbour waited")
     for row in found["runaways"]:
         shown.add(row["name"], row["place"], row["ended"], f"{row['wait_ms']:,} ms")

@@ -15,7 +15,7 @@ import grpc
 import pytest
 
 from chaos.bench import runaway_document
-from chaos.bench.runaways import CASES, NEIGHBOUR, SETTINGS, SPACE, Case, prepare, run_away
+from chaos.bench.unmetered_runaways import CASES, NEIGHBOUR, SETTINGS, SPACE, Case, prepare, run_away
 from chaos.live.processes import PRINCIPAL, LiveCluster, until
 from cluster.cli.local_supervisor import start_supervisor, stop_supervisor
 from cluster.errors import BudgetExceeded
