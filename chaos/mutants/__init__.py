@@ -44,6 +44,7 @@ aggregates.py      aggregates
 following.py       live queries on aggregates and indexes
 balances.py        usage accounting and balances
 overload.py        fair scheduling and load shedding
+scheduling.py      the scheduler for author code, in cells of chaos/runaways/
 settings.py        settings of spaces
 clients.py         the client side of the session protocol
 letting_in.py      authentication
@@ -90,6 +91,7 @@ from chaos.mutants import (
     privacy,
     restores,
     routers,
+    scheduling,
     sends,
     settings,
     shelving,
@@ -156,6 +158,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *following.MUTANTS,
     *balances.MUTANTS,
     *overload.MUTANTS,
+    *scheduling.MUTANTS,
     *settings.MUTANTS,
     *clients.MUTANTS,
     *letting_in.MUTANTS,

@@ -4,7 +4,8 @@ A seed catches a mutant if it passes without the mutant and, with it, fails in o
 that also fails without the mutant indicates a real bug: the result lists it under `sick`, and the hunt continues.
 
 Seeds run in order. Seeds that cannot expose the mutant (`Mutant.reach`) are skipped and not counted. A mutant with a recorded
-privacy case (`Mutant.case`) is run against that case on `simulate()` instead.
+privacy case (`Mutant.case`) is run against that case on `simulate()` instead, and one with a cell of `chaos/runaways/` against
+that cell.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from chaos.mutants.meant import MEANT
 from chaos.mutants.mutant import Mutant
 from chaos.privacy.cases import Case
 from chaos.privacy.matrix import Matrix
+from chaos.runaways.cells import Cell
+from chaos.runaways.simulation import measure
 from chaos.sim.batch import Suite
 from chaos.sim.run import Outcome, run
 from chaos.sim.scenario import Scenario
@@ -73,6 +76,8 @@ def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
     mutant = MUTANTS[name]
     if mutant.case:
         return _hunt_in_case(mutant, first)
+    if mutant.cell is not None:
+        return _hunt_in_cell(mutant, mutant.cell, first)
     named = (name, mutant.layer, mutant.story, mutant.reach.name)
     began = time.process_time()
     sick: list[int] = []
@@ -109,6 +114,18 @@ def _hunt_in_case(mutant: Mutant, seed: int) -> Caught:
     if found is None or plain.failures:
         return Caught(*named, False, 1, taken_s, None, "", "", sick=(seed,) * bool(plain.failures))
     return Caught(*named, True, 1, taken_s, seed, found.checker, found.report)
+
+
+def _hunt_in_cell(mutant: Mutant, cell: Cell, seed: int) -> Caught:
+    """Run the recorded cell of a bug. Cells are deterministic, so the seed is only reported."""
+    began = time.process_time()
+    with mutant.planted():
+        problem = measure(cell, nodes=3).problem
+    is_sick = bool(measure(cell, nodes=3).problem)
+    named, taken_s = (mutant.name, mutant.layer, mutant.story, str(cell)), time.process_time() - began
+    if is_sick or not problem:
+        return Caught(*named, False, 1, taken_s, None, "", "", sick=(seed,) * is_sick)
+    return Caught(*named, True, 1, taken_s, seed, MEANT[mutant.layer][0], problem)
 
 
 def _reaching(mutant: Mutant, first: int, seeds_max: int) -> Iterator[Scenario]:

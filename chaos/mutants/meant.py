@@ -51,6 +51,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
         "assertions",
         "liveness",
     ),
+    "scheduling": ("runaways",),
     "privacy": ("noninterference", "patched views"),
     "leaks": ("noninterference",),
     "passing": ("passing", "liveness"),

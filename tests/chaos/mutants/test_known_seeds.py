@@ -108,3 +108,9 @@ def test_a_recorded_seed_detects_its_mutant(name: str) -> None:
 def test_the_search_for_a_rare_bug_starts_at_a_seed_that_detects_it(name: str) -> None:
     result = hunt(name, seeds_max=1)
     assert result.seed == MUTANTS[name].reach.first, result
+
+
+@pytest.mark.parametrize("name", [name for name, mutant in MUTANTS.items() if mutant.cell is not None])
+def test_a_recorded_cell_detects_its_mutant(name: str) -> None:
+    result = hunt(name)
+    assert result.caught, result
