@@ -13,7 +13,7 @@ import msgspec
 
 from chaos.bench.measuring import RunFailed
 from chaos.live.processes import LiveCluster
-from chaos.runaways.recipes import GUEST_TOKEN, SPACE, UPLOAD_BYTES, Request
+from chaos.runaways.recipes import GUEST_TOKEN, SILENCE_MS, SPACE, UPLOAD_BYTES, Request
 from cluster.client import Client
 from cluster.client.client import DOCUMENTS_SERVICE
 from cluster.client.watch import Watch
@@ -46,6 +46,8 @@ class LiveClients:
         self._fired: list[asyncio.Task[None]] = []
 
     async def call(self, requests: list[Request]) -> list[Any]:
+        if not requests:
+            await asyncio.sleep(SILENCE_MS / 1000)
         return await asyncio.gather(*map(self._perform, requests))
 
     def fire(self, requests: list[Request]) -> None:

@@ -40,7 +40,7 @@ def absence_not_told(patch: Patch) -> None:
 
 @mutant("a value that changes while an earlier one is on its way is never sent", LINKS)
 def changed_meanwhile(patch: Patch) -> None:
-    def grant(subscribers: Subscribers, stream: Any, watch: int, credit_bytes: int, turn: Any) -> None:
+    def grant(subscribers: Subscribers, stream: Any, watch: int, credit_bytes: int) -> None:
         name = subscribers._by_stream.get(stream, {}).get(watch)
         if name is not None:
             subscribers._by_document[name][(stream, watch)].credit_bytes += credit_bytes

@@ -7,6 +7,7 @@ import math
 from chaos.mutants.mutant import Patch, collector
 from chaos.runaways.cells import Cell
 from cluster.ids import Name
+from cluster.shard.apply import runner
 from cluster.shard.model.entries import CommandKind
 from cluster.shard.scheduling import handler_costs
 from cluster.shard.scheduling.handler_costs import HandlerCost
@@ -25,6 +26,18 @@ def no_slow_start(patch: Patch) -> None:
 @mutant("a burst of background commands inherits the window of an earlier, cheap one", cell=Cell("link-updates", "python", 100))
 def window_survives_a_burst(patch: Patch) -> None:
     patch.set(handler_costs, "BURST_GAP_MS", math.inf)
+
+
+@mutant("a handler keeps its window during a pause", cell=Cell("turning-messages-to-documents", "python", 10))
+def window_survives_a_pause(patch: Patch) -> None:
+    patch.set(handler_costs, "IDLE_MS", math.inf)
+
+
+@mutant(
+    "all messages of an entry run, although one has exhausted its budget", cell=Cell("turning-messages-of-users", "python", 100)
+)
+def batches_never_cut(patch: Patch) -> None:
+    patch.set(runner, "_OUT_OF_STEPS", None)
 
 
 @mutant("the leader's own commands need no permit", cell=Cell("alarms-of-documents", "python", 10))

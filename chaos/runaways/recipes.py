@@ -15,6 +15,7 @@ NEIGHBOUR_KEY: Final = "neighbour"
 """The key of the healthy document in each of the two spaces."""
 GUEST_TOKEN: Final = "guest:" + "0" * 64
 UPLOAD_BYTES: Final = 300_000
+SILENCE_MS: Final = 500
 _COUNT_MAX: Final = 10
 """The alarms, asks or messages per command. More would not fit into a small budget."""
 
@@ -89,6 +90,11 @@ def pages(runs: int) -> list[Request]:
     return [request._replace(payload={"shown": {"page": page}}) for page, request in enumerate(requests, 1)]
 
 
+def pause(runs: int) -> list[Request]:
+    """Send nothing for `SILENCE_MS`."""
+    return []
+
+
 def upgrade(runs: int) -> list[Request]:
     """Deploy version 2."""
     return [Request(Kind.CONTROL, "", AUTHOR, "", {})]
@@ -98,7 +104,7 @@ class Stage(Protocol):
     """A cluster on which a recipe is played."""
 
     async def call(self, requests: list[Request]) -> list[Any]:
-        """Send requests that must succeed, and return their results."""
+        """Send requests that must succeed, and return their results. Without any, wait for `SILENCE_MS`."""
         ...
 
     def fire(self, requests: list[Request]) -> None:

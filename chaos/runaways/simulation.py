@@ -18,7 +18,17 @@ from chaos.checkers.violation import Violation
 from chaos.runaways import subjects
 from chaos.runaways.bundles import bundle_of
 from chaos.runaways.cells import WAIT_BUDGETS_MAX, Cell
-from chaos.runaways.recipes import GUEST_TOKEN, NEIGHBOUR_KEY, OTHER_SPACE, PROBES, SPACE, UPLOAD_BYTES, Request, play
+from chaos.runaways.recipes import (
+    GUEST_TOKEN,
+    NEIGHBOUR_KEY,
+    OTHER_SPACE,
+    PROBES,
+    SILENCE_MS,
+    SPACE,
+    UPLOAD_BYTES,
+    Request,
+    play,
+)
 from chaos.runaways.step_cluster import LATENCY_MS, Node, Run, StepCluster
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.http import requests as http
@@ -141,6 +151,10 @@ class _Clients:
             self.complete([self._system(Kind.SEND, JOIN_CHANNEL, **node)])
 
     async def call(self, requests: list[Request]) -> list[Any]:
+        if not requests:
+            ends_ms = self._cluster.now_ms + SILENCE_MS
+            self._cluster.run_until(lambda: self._cluster.now_ms >= ends_ms, "a pause")
+            return []
         if requests[0].kind is Kind.PRESENT:  # it has no reply
             self.submit([self._operation(each) for each in requests], lambda outcome: None)
             return self.complete([])

@@ -64,6 +64,16 @@ HANDLERS: Final = Subject(
     ),
 )
 
+TURNING: Final = Subject(
+    Python("""
+        @on.message
+        def run(self, ctx: Command) -> None:
+            burn(self.armed)
+    """),
+    JavaScript({"messages": {"run": {}}}, {"message run": _BURN_IF_ARMED}),
+)
+"""A handler that is cheap until the document's state changes."""
+
 CONSTRUCTOR: Final = Subject(
     Python("""
         @on.construct

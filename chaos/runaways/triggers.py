@@ -11,7 +11,7 @@ from typing import Final
 
 from chaos.runaways import subjects
 from chaos.runaways.bundles import Subject
-from chaos.runaways.recipes import Batch, counted, followers, once, pages, per_document, per_user, repeated, upgrade
+from chaos.runaways.recipes import Batch, counted, followers, once, pages, pause, per_document, per_user, repeated, upgrade
 from cluster.documents.declaration.stateless_gate import GATE_STEPS_MAX
 from cluster.documents.handlers.links import KEYS_STEPS_MAX
 from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL, WEBHOOK_PATH
@@ -45,6 +45,7 @@ _ARM: Final = once(Kind.SEND, "arm")
 _ARM_ALL: Final = per_document(Kind.SEND, "arm")
 _ADD: Final = once(Kind.SEND, "add")
 _ADD_ALL: Final = per_document(Kind.SEND, "add")
+_RUN_ALL: Final = per_document(Kind.SEND, "run")
 _SOURCE: Final = once(Kind.CREATE, key="source")
 _WATCH: Final = per_user(Kind.WATCH)
 _READ: Final = per_user(Kind.READ)
@@ -56,6 +57,10 @@ _COMMANDS: Final = {
     "messages-of-users": Trigger(subjects.HANDLERS, (_ADD, per_user(Kind.SEND, "run"))),
     "messages-to-documents": Trigger(subjects.HANDLERS, (_ADD_ALL, per_document(Kind.SEND, "run"))),
     "messages-to-new-documents": Trigger(subjects.HANDLERS, (per_document(Kind.SEND, "run"),)),
+    "turning-messages-of-users": Trigger(
+        subjects.TURNING, (*[per_user(Kind.SEND, "run")] * 2, _ARM, per_user(Kind.SEND, "run"))
+    ),
+    "turning-messages-to-documents": Trigger(subjects.TURNING, (_RUN_ALL, _RUN_ALL, _ARM_ALL, pause, _RUN_ALL)),
     "creations": Trigger(subjects.CONSTRUCTOR, (per_document(Kind.CREATE),), "command:CREATE operation:CREATE on.construct"),
     "creations-by-message": Trigger(subjects.CONSTRUCTOR, (_ADD_ALL,)),
     "creations-by-read": Trigger(subjects.CONSTRUCTOR, (per_document(Kind.READ),)),

@@ -146,7 +146,7 @@ BOUNDS: Final = (
         ("shard.reads.connections", *[f"shard.proposals.{name}" for name in ("alarms", "links", "outbox_relay")]),
     ),
     Bound("shard.scheduling.read_scheduler", "DIRECT_MS", 0),
-    Bound("shard.scheduling.read_scheduler", "TURN_MS", 0),
+    Bound("shard.scheduling.read_scheduler", "TURN_MS", 0, ("shard.persistence.cache",)),
     Bound("shard.proposals.alarms", "HEAP_MAX", 2),
     Bound("shard.proposals.ask_leases", "_STALE_MAX", 1),
     Bound("shard.proposals.asks", "LISTED_MAX", 2),

@@ -648,7 +648,7 @@ class RequestTracker:
 
     def _stale(self, jobs: list[Job]) -> dict[Job, None]:
         """Return the queued background commands that would no longer be made."""
-        held, alarms = self._batcher.cache.held, self.leader_tasks and self.leader_tasks.find(Alarms)
+        held, alarms = self._batcher.cache.held, None if self.leader_tasks is None else self.leader_tasks.find(Alarms)
         assert alarms is not None, "a leader always runs this task"
         return {job: None for job in jobs if (job.command.space, job.command.key) in held or alarms.is_stale(job.command)}
 

@@ -240,12 +240,13 @@ class SimulatedNode:
         row = rows[kind]
         rows[kind] = row._replace(handle=lambda peer, item, now: which(item) or row.handle(peer, item, now))
 
-    @property
     def skip_slow_start(self, *channels: str) -> None:
         """Let any number of these messages to tallies be in flight, as after many cheap ones."""
         for channel in channels:
-            self.core.scheduler.cost_of(("tally", Kind.SEND.value, channel)).window = 1_000
+            cost = self.core.scheduler.cost_of(("tally", Kind.SEND.value, channel))
+            cost.window, cost.waiting[ShardId(-1)] = 1_000, None  # a waiting shard keeps the window open during pauses
 
+    @property
     def unsynced_batches(self) -> int:
         return self.engine.unsynced_batches
 

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from cluster.client.channel import RESPONSE_BYTES_MAX
+from cluster.core.lanes import FRAME_BYTES_MAX
 from cluster.documents.runtime import Settings
 from cluster.errors import HistoryTrimmed, Unavailable
 from cluster.http2.limits import Http2Limits
 from cluster.ids import DocumentId, Position
-from cluster.node.admin.leader_calls import ANSWER_BYTES_MAX
 from cluster.overview.history import PAGE, PAGE_MAX, SMALL_PAGE_BYTES, read_end, read_history
 
 LOBBY = DocumentId("chat", "lobby")
@@ -36,7 +36,7 @@ async def node(method: str, *, epoch: int, from_index: int, limit: int, **_: obj
 
 def test_a_page_of_the_largest_commands_fits_into_one_answer() -> None:
     largest = Settings().payload_bytes_max + Settings().answer_bytes_max
-    assert PAGE * largest < min(RESPONSE_BYTES_MAX, Http2Limits().unsent_bytes_max, ANSWER_BYTES_MAX)
+    assert PAGE * largest < min(RESPONSE_BYTES_MAX, Http2Limits().unsent_bytes_max, FRAME_BYTES_MAX)
 
 
 @pytest.mark.parametrize(

@@ -497,7 +497,8 @@ class Streams:
                 stream.out_replies.append(reply)
             return
         if reply.failure.reason in _RETRY_REASONS:
-            self._failover.add(number, watch, now_ms)
+            shed = reply.failure.reason == Overloaded.reason
+            self._failover.add(number, watch, now_ms, reply.failure.retry_after_ms if shed else 0)
         elif reply.failure.reason == InvalidArguments.reason and watch.outdated_requests:
             watch.outdated_requests -= 1
             self._failover.add(number, watch, now_ms)

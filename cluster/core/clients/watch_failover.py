@@ -15,6 +15,8 @@ from cluster.ids import ShardId
 from cluster.shardmap.map import ShardMap
 
 WATCH_RETRY_MS = 25.0
+SHED_RETRY_MS = 1_000.0
+"""The delay for a watch whose leader has asked for at least this long."""
 OVERDUE_LOOK_MS = 250.0
 WATCHES_REOPENED_AT_ONCE = 256
 """The maximum number of watches reopened per turn. A leader change can affect thousands, and must not delay other clients."""
@@ -31,23 +33,26 @@ class WatchFailover:
     schedule: used to wake the background tasks when the queue's deadline changes.
     """
 
-    __slots__ = ("_leaderless", "_look_ms", "_map", "_overdue_look_ms", "_queue", "_schedule")
+    __slots__ = ("_leaderless", "_look_ms", "_map", "_overdue_look_ms", "_queue", "_schedule", "_shed")
 
     def __init__(self, schedule: Schedule) -> None:
         self._schedule = schedule
         self._queue: OrderedDict[Key, Watch] = OrderedDict()
         """Watches in retry order. A plain dict would have to skip all removed entries to find its first one."""
+        self._shed: OrderedDict[Key, Watch] = OrderedDict()
+        """Likewise, for the watches with the longer delay."""
         self._leaderless: dict[ShardId, dict[Key, Watch]] = {}
         self._look_ms = 0.0
         self._overdue_look_ms = 0.0
         self._map: ShardMap | None = None
 
-    def add(self, number: int, watch: Watch, now_ms: float) -> None:
-        """Schedule a watch to be reopened after a short delay."""
+    def add(self, number: int, watch: Watch, now_ms: float, retry_after_ms: int = 0) -> None:
+        """Schedule a watch to be reopened after a short delay, or after a longer one if its leader is overloaded."""
         self.drop(number, watch)
         watch.node = None
-        watch.retry_ms = now_ms + WATCH_RETRY_MS
-        self._queue[(number, watch.operation.id)] = watch
+        queue, delay_ms = (self._shed, SHED_RETRY_MS) if retry_after_ms >= SHED_RETRY_MS else (self._queue, WATCH_RETRY_MS)
+        watch.retry_ms = now_ms + delay_ms
+        queue[(number, watch.operation.id)] = watch
         self._schedule.parts_called = True
 
     def await_leader(self, number: int, watch: Watch, now_ms: float) -> None:
@@ -62,7 +67,7 @@ class WatchFailover:
     def drop(self, number: int, watch: Watch) -> None:
         """Remove a watch if it is queued."""
         key = (number, watch.operation.id)
-        if self._queue.pop(key, None) is not None:
+        if self._queue.pop(key, None) is not None or self._shed.pop(key, None) is not None:
             self._schedule.parts_called = True  # the next watch in the queue may be due earlier
         elif (waiting := self._leaderless.get(watch.shard)) is not None:
             waiting.pop(key, None)
@@ -84,12 +89,10 @@ class WatchFailover:
             self._map = shard_map
             self._take_overdue(now_ms)
         taken: list[tuple[int, Watch]] = []
-        while self._queue and len(taken) < WATCHES_REOPENED_AT_ONCE:
-            key, watch = next(iter(self._queue.items()))
-            if watch.retry_ms > now_ms:
-                break
-            del self._queue[key]
-            taken.append((key[0], watch))
+        for queue in (self._queue, self._shed):
+            while queue and len(taken) < WATCHES_REOPENED_AT_ONCE and next(iter(queue.values())).retry_ms <= now_ms:
+                key, watch = queue.popitem(last=False)
+                taken.append((key[0], watch))
         return taken
 
     def _take_overdue(self, now_ms: float) -> None:
@@ -109,4 +112,6 @@ class WatchFailover:
     def deadline_ms(self) -> float:
         """When `take_due` next has work."""
         retry_ms = next(iter(self._queue.values())).retry_ms if self._queue else float("inf")
+        if self._shed:
+            retry_ms = min(retry_ms, next(iter(self._shed.values())).retry_ms)
         return min(retry_ms, self._look_ms) if self._leaderless else retry_ms

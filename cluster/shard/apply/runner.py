@@ -40,6 +40,11 @@ _REPLACES_CHAIN = kinds_with(Trait.REPLACES_CHAIN)
 _OK, RUN = Code.OK, Verdict.RUN
 _BEFORE_THE_GATE = frozenset((Verdict.GAP, Verdict.REUSED, Verdict.INVALID, Verdict.FULL))
 """The verdicts on commands that have never run, and so have not passed the gate."""
+_OUT_OF_STEPS = b'{"limit":"steps"}'
+_CUT = failure_of(
+    Overloaded("an earlier command of the document exceeded its step budget", retry_after_ms=50, bound="steps_max")
+)
+"""The reply to the messages behind such a command. They would probably do the same, and apply cannot yield between them."""
 _NO_PROGRAM = Settings()
 """Placeholder settings for a document without code. No command runs under them."""
 
@@ -103,7 +108,7 @@ class CommandRunner:
         settings = _NO_PROGRAM if live.program is None else live.program.settings
         unchecked, answers = _unchecked_code(live, task), answers_of(live)
         ran: Ran | None = None
-        size, existence_touched = 0, False
+        size, existence_touched, cut = 0, False, False
         # A new leader may not know yet that the cluster has been upgraded. A table that already tracks forgotten keys continues
         # to.
         rules = RULES[task.entry.semantics]
@@ -133,6 +138,10 @@ class CommandRunner:
                             reply.failure = failure_of(refused)
                         task.replies[offset] = reply
                     continue
+            if cut and command.kind == _SEND and not task.is_isolated(offset):
+                if origins is not None:
+                    task.replies[offset] = Reply(origins[offset][1], 0, 0, b"", _CUT)
+                continue
             instance, sender = live.instance, self._principals.get(command.principal)
             usual = command.code_hash == unchecked and command.kind == _SEND
             if usual and instance is not None and sender is not None:
@@ -160,6 +169,7 @@ class CommandRunner:
                     ran = None
             if outcome.error:
                 self._report(live, command, outcome, dict(task.entry.traces or ()).get(offset, b""))
+                cut = cut or (rules.cuts_batches and outcome.code is Code.BUDGET and outcome.answer == _OUT_OF_STEPS)
             live.index += 1
             if session:
                 answer = Answer(command.sequence, digest, outcome.code, outcome.answer, live.epoch, live.index)

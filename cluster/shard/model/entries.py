@@ -23,7 +23,7 @@ from cluster.shard.model.decoders import of_msgpack
 from cluster.shard.model.floors import Floor
 from cluster.shardmap.map import Split
 
-SEMANTICS = 4
+SEMANTICS = 5
 """The latest log version, which selects the rules that apply follows. See `RULES`."""
 
 SEMANTICS_MIN = 1
@@ -51,6 +51,7 @@ class Rules(NamedTuple):
     purges: leaders may log purges, and the tombstone of an erased document records when it was erased.
     pins: leaders may pin commands to an incarnation or an epoch, and a document records the epoch of its creation.
     knows_guests: code in bundle formats that predate guests denies their commands.
+    cuts_batches: once a command has exhausted its steps, the entry's later messages to that document are rejected for a retry.
     """
 
     keeps_keys: bool = True
@@ -69,16 +70,18 @@ class Rules(NamedTuple):
     purges: bool = True
     pins: bool = True
     knows_guests: bool = True
+    cuts_batches: bool = True
 
 
-_RULES_3 = Rules(
+_RULES_4 = Rules(cuts_batches=False)
+_RULES_3 = _RULES_4._replace(
     keeps_split_plans=False, isolates=False, imports=False, heals=False, purges=False, pins=False, knows_guests=False
 )
 _RULES_2 = _RULES_3._replace(
     many_sessions=False, stays_deleted=False, ends_chain=False, marks_spelling=False, erases_frozen=False
 )
 _RULES_1 = _RULES_2._replace(keeps_keys=False, limits_answers=False, shelves=False, erases=False)
-RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: Rules()}
+RULES = {1: _RULES_1, 2: _RULES_2, 3: _RULES_3, 4: _RULES_4, 5: Rules()}
 """The rules by log version. A flag that is set in all supported versions can be removed, along with its branches."""
 
 COMMANDS_MAX = 512

@@ -74,7 +74,7 @@ class LeaderTask:
         """Handle a document that was loaded, or changed by a command."""
 
     def take(self, now_ms: float, time_ms: int) -> list[LogCommand]:
-        """Return the commands that are due. `time_ms` is the shard's time.
+        """Return the commands that are due, at most about `PREPARED_AT_ONCE`. `time_ms` is the shard's time.
 
         It is called before the turn writes anything, so the on-disk index covers every saved document.
         """

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import heapq
 import math
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Hashable, Iterator
 from itertools import count
@@ -21,7 +22,7 @@ _numbers: Final = count(1)
 """Breaks ties in heaps, oldest first."""
 
 
-class _Member:
+class _Member(ABC):
     """An entry of an `_Order`.
 
     level_ms: its recent CPU usage, in the form in which its `Account` stores it. It includes the estimated cost of work that
@@ -36,8 +37,9 @@ class _Member:
         self.in_heap = False
 
     @property
+    @abstractmethod
     def runnable(self) -> bool:
-        raise NotImplementedError
+        """Whether it has work that is not suspended."""
 
 
 M = TypeVar("M", bound=_Member)
@@ -93,9 +95,9 @@ class Flow(_Member):
         return self.active
 
     @property
+    @abstractmethod
     def expected_ms(self) -> float:
         """See `HandlerCost.expected_ms`, for the next run."""
-        raise NotImplementedError
 
 
 F = TypeVar("F", bound=Flow)

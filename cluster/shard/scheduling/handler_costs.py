@@ -11,7 +11,7 @@ from cluster.ids import ShardId
 EXPENSIVE_MS: Final = 40.0
 """The threshold for an expensive run. It delays all clients: a message passes several nodes, and may wait at each."""
 IDLE_MS: Final = 250.0
-"""After this long without activity, runs that are still in flight are assumed to be stuck in a shard without a quorum."""
+"""The length of a pause. Runs that are in flight for this long are assumed to be stuck in a shard without a quorum."""
 BURST_GAP_MS: Final = 25.0
 """A burst of background commands has ended once none has been waiting or in flight for this long."""
 REMEMBERED_MS: Final = 120_000.0
@@ -26,7 +26,7 @@ class HandlerCost:
     """A node's knowledge of one handler in one space.
 
     The window works like TCP's congestion window. It starts at 1, doubles whenever it is used up by cheap runs, and returns to
-    1 after an unexpectedly expensive run.
+    1 after an unexpectedly expensive run. After a pause, a single run must confirm that the handler is still cheap.
 
     background: whether no client causes the runs. One cause, such as a time or a changed link, then reaches many documents at
     once, so each burst starts slowly. No other queue sizes these runs either, so the window also shrinks to two time slices.
@@ -36,6 +36,7 @@ class HandlerCost:
 
     __slots__ = (
         "_active_ms",
+        "_earned",
         "_expensive_ms",
         "_limit",
         "_samples",
@@ -50,6 +51,8 @@ class HandlerCost:
     def __init__(self, *, background: bool) -> None:
         self.background = background
         self.window = 1
+        self._earned = 0
+        """The window before a pause, which is restored if the first run after it is cheap."""
         self._limit = _UNLIMITED
         """The largest window that the costs of the last entry justify."""
         self.in_flight = 0
@@ -66,8 +69,8 @@ class HandlerCost:
         """Return how many more runs may start."""
         if self.waiting and not self.in_flight:
             self._active_ms = now_ms
-        elif self.background and not self.in_flight and now_ms >= self._active_ms + BURST_GAP_MS:
-            self.window = 1
+        elif not self.in_flight and now_ms >= self._active_ms + (BURST_GAP_MS if self.background else IDLE_MS):
+            self.window, self._earned = 1, 0 if self.background else max(self.window, self._earned)
         if now_ms >= self._active_ms + IDLE_MS:
             self.in_flight = 0
         return self.window - self.in_flight
@@ -85,8 +88,8 @@ class HandlerCost:
     def finish(self, now_ms: float, runs: int, *, applied: bool) -> None:
         """Count runs that were applied or dropped. The costs of applied ones are already recorded."""
         if applied:
-            grown = max(self.window, min(self.window + runs, 2 * max(self.in_flight, runs)))
-            self.window, self._limit = min(grown, self._limit), _UNLIMITED
+            grown = max(self.window, self._earned, min(self.window + runs, 2 * max(self.in_flight, runs)))
+            self.window, self._limit, self._earned = min(grown, self._limit), _UNLIMITED, 0
         self.in_flight = max(0, self.in_flight - runs)
         self._active_ms = now_ms
 

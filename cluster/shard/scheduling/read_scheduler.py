@@ -68,12 +68,17 @@ class ReadScheduler:
 
     # -- running code ------------------------------------------------------------------------------------------------
 
+    @property
+    def saturated(self) -> bool:
+        """Whether all further code must be queued, until the shard has caught up."""
+        return self._spent_ms >= DIRECT_MS
+
     def start(self, document: Name, what: str = VIEWS) -> bool:
         """Return whether the document's code may run now. If so, call `stop` afterward. Otherwise call `defer`."""
         if self._granted == (document, what):
             self._granted = None
         elif (
-            self._spent_ms >= DIRECT_MS
+            self.saturated
             or (self._queue is not None and self._queue.find(document[0], (document[1], what)) is not None)
             or self.scheduler.expected_read_ms(document, what) >= EXPENSIVE_MS
         ):

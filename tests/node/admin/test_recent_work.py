@@ -17,10 +17,10 @@ from cluster.node.call_times import CallTimes
 from cluster.node.loop import monotonic_ms
 from cluster.node.peer_packets import PeerPackets
 from cluster.shard.model.failures import HandlerFailure
-from cluster.shard.model.fair_shares import FairShareAccounting
 from cluster.shard.model.message_chains import LoopingDocument
 from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.proposals.asks import Progress
+from cluster.shard.scheduling.scheduler import Scheduler
 
 GRANTS = (Grant("olga@staff", Role.OPERATOR), Grant("oscar@staff", Role.OBSERVER), Grant("owen@staff", Role.OWNER, "burn"))
 SECURE = Access(nodes=(NodeAccess(NodeId("n1"), key=b"k"),), grants=GRANTS)
@@ -41,12 +41,12 @@ def asked(access: Access, caller: str, deployed_ago_ms: int = 0, deployments: in
     space = SimpleNamespace(deployed_ms=wall_ms - deployed_ago_ms, deployments=deployments)
     heard_ms = {"n2": monotonic_ms(), "n3": 1.0}
     looping = [LoopingDocument(("burn", str(key)), 1_500) for key in range(9)] + [LoopingDocument(("echo", "a"), 1_000)]
-    shares = FairShareAccounting()
+    scheduler = Scheduler()
     for key in ("once", "hot", "hot", "hot"):
         scheduler.backoffs.exhausted(("burn", key), "eve@acme", "ring", 0.0, 100.0)
     core = SimpleNamespace(
         work=work,
-        shares=shares,
+        scheduler=scheduler,
         chains=SimpleNamespace(looping=lambda: looping),
         metadata=SimpleNamespace(current=SimpleNamespace(access=access), find_space=lambda name: space),
         router=SimpleNamespace(shard_of=lambda space, key: 2),

@@ -26,4 +26,4 @@ async def test_an_upgrade_is_finished_only_when_no_older_node_is_connected():
     assert client.node.core.metadata.semantics == 1
     versions["n2"] = PROTOCOL_VERSION_MAX
     assert [await finish_upgrade(context, {}) for _ in range(2)] == [{"changed": True}, {"changed": False}]
-    assert client.node.core.metadata.semantics == 4
+    assert client.node.core.metadata.semantics == 5
