@@ -126,6 +126,11 @@ CHANGES: Final = (
     ),
     EditionChange(4, "`import a.b` binds `a`, as in Python", _nodes(ast.Import, r"import \w+\.\w+$")),
     EditionChange(4, "in TypeScript, an `int` argument beyond 2^53 - 1 is rejected", _manifest(r'"int"')),
+    EditionChange(
+        5,
+        "setting a schedule again keeps a firing that is due",
+        _nodes(ast.Call, r"ctx\.(cron\(|every\((?=.*start=)).*id="),
+    ),
 )
 
 

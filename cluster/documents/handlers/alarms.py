@@ -28,7 +28,7 @@ from cluster.documents.handlers.links import WOKEN_FIELD
 from cluster.documents.handlers.open_asks import ASK_BYTES, OpenAsks
 from cluster.documents.handlers.outbox import MADE_ID, OUTBOX_FIELD
 from cluster.documents.local_time.zones import NEEDED_ZONE, Zones
-from cluster.documents.meter import METER, charge, charge_items
+from cluster.documents.meter import METER, charge, charge_items, uncounted
 from cluster.documents.runtime import (
     ALARM_CHANNEL,
     ANSWER_CHANNEL,
@@ -315,6 +315,17 @@ class PendingHandlers:
         alarms.put(name, Alarm(channel.name, arguments, due_ms, repeat))
         self._push(due_ms, False, name)
         return name
+
+    def overdue_ms(self, id: str | None, now_ms: int) -> int | None:
+        """Return the time of a repeating alarm's firing that is due but has not run yet, or None.
+
+        A schedule that replaces the alarm starts there, so that a delay does not lose the firing. Before format 5, it did.
+        """
+        if self._declaration.semantics < 5 or type(id) is not str:
+            return None
+        with uncounted():
+            alarm = self._alarms.get(id)
+            return alarm.due if alarm is not None and alarm.every and alarm.due <= now_ms else None
 
     def next_firing(self, call: CronCall, now_ms: int) -> int | None:
         """Return a schedule's first time after now, or None if it has none before the year 10000."""

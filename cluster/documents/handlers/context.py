@@ -34,6 +34,7 @@ from cluster.documents.handlers.alarms import EPOCH_MS_MAX, EVERY_MIN, PendingHa
 from cluster.documents.handlers.cron_calls import CronCall
 from cluster.documents.handlers.flow_calls import Asked, FlowCalls, Sent
 from cluster.documents.handlers.outbox import made_id
+from cluster.documents.local_time.cron import standard_form
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, check_affordable, check_newer
 from cluster.documents.runtime import CONSTRUCT_CHANNEL, MISSING_CHANNEL, UPGRADE_CHANNEL, Invocation, ItemId
@@ -402,7 +403,9 @@ class Command(FlowCalls):
         if start is not None:
             check_newer()
             start_ms = moment_ms(start, EPOCH)
-            due_ms = max(start_ms, self._moot_invocation.now_ms + (start_ms - self._moot_invocation.now_ms) % every_ms)
+            now_ms = self._moot_invocation.now_ms
+            since_ms = (None if self._armed is None else self._armed.overdue_ms(id, now_ms)) or now_ms
+            due_ms = max(start_ms, since_ms + (start_ms - since_ms) % every_ms)
         return self._arm(due_ms, every_ms, handler, args, id)
 
     def cron(
@@ -422,8 +425,11 @@ class Command(FlowCalls):
             raise TypeError('the zone must be UTC or a ZoneInfo, such as ZoneInfo("Europe/Berlin")')
         if self._armed is None:
             raise TypeError("expected an @on.alarm handler of this document, such as self.name")
+        if METER.semantics >= 5:
+            expression = standard_form(expression)
         call = CronCall(expression, zone.key if isinstance(zone, ZoneInfo) else "")
-        due_ms = self._armed.next_firing(call, self._moot_invocation.now_ms)
+        overdue_ms = self._armed.overdue_ms(id, self._moot_invocation.now_ms)
+        due_ms = self._armed.next_firing(call, self._moot_invocation.now_ms if overdue_ms is None else overdue_ms - 1)
         if due_ms is None:
             raise ValueError("an alarm must fire before the year 10000")
         return self._arm(due_ms, call, handler, args, id)

@@ -63,6 +63,30 @@ _FIELDS: Final = (
     _Field("day of the week", 0, 7, ("sun", "mon", "tue", "wed", "thu", "fri", "sat")),
 )
 
+_MACROS: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+
+
+def standard_form(expression: str) -> str:
+    """Expand a macro, and replace a step of 60 minutes or 24 hours with the one value that it selects.
+
+    Alarms store this form, which code of every edition can continue after a rollback. `Cron` validates the result.
+    """
+    if type(expression) is not str or len(expression) > EXPRESSION_LENGTH_MAX or not expression.isascii():
+        return expression
+    texts = _MACROS.get(expression.strip().lower(), expression).split()
+    for at, (field, text) in enumerate(zip(_FIELDS[:2], texts, strict=False)):
+        if match := re.fullmatch(rf"(?:\*|([0-9]+)(?:-{field.high})?)/{field.high + 1}", text):
+            texts[at] = match[1] or "0"
+    return " ".join(texts)
+
 
 class Cron:
     """A parsed cron expression. The constructor raises TypeError or ValueError.

@@ -45,6 +45,7 @@ SAMPLES = {
     "flow that fails": PASS + "    async def wait(self, ctx: Command) -> None:\n" + PASS,
     "`*=`": "        self.numbers *= 2\n",
     "loop over a list": "        for _ in self.numbers:\n            self.numbers.clear()\n",
+    "schedule again": "        ctx.cron('0 9 * * *', self.go, id='go')\n",
     "`import a.b`": PASS + "import collections.abc\n",
 }
 (RECORD_STRINGS,) = [change for change in CHANGES if "string of a record" in change.what]

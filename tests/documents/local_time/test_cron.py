@@ -7,13 +7,14 @@ import pytest
 
 from cluster.documents.deploy import bundle
 from cluster.documents.execution.foreign_state import adopted
-from cluster.documents.handlers.alarms import waits_of
+from cluster.documents.handlers.alarms import PendingHandlers, waits_of
 from cluster.documents.local_time.cron import Cron
 from cluster.documents.local_time.rules import Database
-from cluster.documents.runtime import ALARM_CHANNEL
+from cluster.documents.runtime import ALARM_CHANNEL, Code, Invocation
 from cluster.errors import HandlerFailed, InvalidBundle, InvalidRequest
 from cluster.ids import DocumentId, Principal
 from cluster.simulate.importing import load
+from tests.documents.conftest import Stage
 from tests.documents.local_time.oracle import bundled, native
 
 
@@ -199,3 +200,78 @@ def test_an_import_validates_schedules(stage):
     for old, new in [(b"Tokyo", b"Kyoto"), (b"0 9 *", b"0 9 0"), (b'"zone"', b'"zony"')]:
         with pytest.raises(InvalidRequest):
             adopted(shop.program, document, state.replace(old, new))
+
+
+def in_format_4(source):
+    shop = Stage(source, format=4)
+    shop.create()
+    return shop
+
+
+@pytest.mark.parametrize(
+    ("given", "standard"),
+    [
+        *[("@hourly", "0 * * * *"), (" @Daily", "0 0 * * *"), ("@midnight", "0 0 * * *"), ("@weekly", "0 0 * * 0")],
+        *[("@monthly", "0 0 1 * *"), ("@yearly", "0 0 1 1 *"), ("@annually", "0 0 1 1 *")],
+        *[("*/60 * * * *", "0 * * * *"), ("5/60 0-23/24 * * *", "5 0 * * *"), ("*/24 */24 * * *", "*/24 0 * * *")],
+        *[(each, None) for each in ("@reboot", "*/90 * * * *", "0 */60 * * *", "60/60 * * * *")],
+    ],
+)
+def test_usual_forms_are_stored_in_their_standard_form_from_format_5_on(stage, given, standard):
+    old, new = in_format_4(SOURCE), stage(SOURCE)
+    assert old.run("plan", expression=given, zone="").code is Code.FAILED
+    assert new.run("plan", expression=given, zone="").code is (Code.OK if standard else Code.FAILED)
+    assert not standard or f'"expression":"{standard}"'.encode() in new.instance.dump()
+
+
+AGAIN = (
+    SOURCE.replace("import timedelta", "import UTC, datetime, timedelta")
+    + """
+    @on.message
+    def schedule(self, ctx: Command, how: str) -> None:
+        if how == "every":
+            ctx.every(timedelta(1), self.ring, "", start=datetime(2020, 1, 1, 9, tzinfo=UTC), id="ring")
+        elif how == "once":
+            ctx.at(datetime(2020, 1, 1, tzinfo=UTC), self.ring, "", id="ring")
+        else:
+            ctx.cron(how, self.ring, "", id="ring")
+"""
+)
+NINE, HOUR_MS, DAY_MS = "0 9 * * *", 3_600_000, 86_400_000
+REPLACEMENTS = [
+    # The first and the second schedule, then the times of the replacement and of the next firing, in ms after 09:00.
+    *[(first, second, late, 0) for first in (NINE, "every") for second in (NINE, "every") for late in (-1, 0, 5, 3 * DAY_MS)],
+    (NINE, "0 9,21 * * *", 5, 0),
+    (NINE, "0 10 * * *", 5, HOUR_MS),
+    ("0 10 * * *", NINE, 5, DAY_MS),
+    ("once", NINE, 5, DAY_MS),
+]
+
+
+def wrong_replacements(shop):
+    nine_ms = int(utc("2030-01-01 09:00").timestamp()) * 1000
+    wrong = []
+    for first, second, late_ms, due_ms in REPLACEMENTS:
+        shop.answer("stop")
+        for how, now_ms in ((first, nine_ms - HOUR_MS), (second, nine_ms + late_ms)):
+            payload = msgspec.json.encode({"how": how})
+            assert shop.instance.run(Invocation("schedule", payload, Principal("a", "b"), now_ms, bytes(32), 1)).code is Code.OK
+        if shop.instance.pending.due_ms != nine_ms + due_ms:
+            wrong.append((first, second, late_ms))
+    return wrong
+
+
+def test_setting_a_schedule_again_keeps_a_due_firing_from_format_5_on(stage, monkeypatch):
+    assert wrong_replacements(stage(AGAIN)) == []
+    lost = wrong_replacements(in_format_4(AGAIN))
+    assert (NINE, NINE, 5) in lost
+    monkeypatch.setattr(PendingHandlers, "overdue_ms", lambda *_: None)
+    assert wrong_replacements(stage(AGAIN)) == lost, "the table finds a planted bug"
+
+
+def test_an_alarm_that_sets_its_own_schedule_fires_once(shop_class):
+    again = 'ctx.cron("0 9 * * *", self.ring, note, id="ring")\n        self.seen.append('
+    shop = shop_class(SOURCE.replace("self.seen.append(", again)).simulate(now=utc("2030-01-01"))
+    shop.visitor("ann@acme").plan(expression="0 9 * * *", zone="")
+    shop.advance(timedelta(2))
+    assert shop.state["seen"] == ["at 01 09:00", "at 02 09:00"]
