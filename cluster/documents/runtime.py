@@ -773,6 +773,11 @@ class Instance(Protocol):
         """The idle time after which the document expires, or 0 if it never does. Constant."""
         return 0
 
+    @property
+    def has_debts(self) -> bool:
+        """Whether the document still owes an answer, an undo or a message, and therefore must not expire."""
+        return False
+
     def expire(self, invocation: Invocation) -> Outcome:
         """Return the outcome of the document's expiry. No author code runs."""
         raise AssertionError("the document never expires")

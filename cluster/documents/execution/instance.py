@@ -37,8 +37,8 @@ from cluster.documents.handlers.additions import NOT_ASKED, decode_additions, en
 from cluster.documents.handlers.alarms import PendingHandlers, handler_arguments
 from cluster.documents.handlers.connections import DocumentConnections, do_nothing
 from cluster.documents.handlers.context import Command, RowIds
+from cluster.documents.handlers.debts import debts_of, lost_with
 from cluster.documents.handlers.flows import DocumentFlows
-from cluster.documents.handlers.held_answers import lost_with
 from cluster.documents.handlers.links import DocumentLinks
 from cluster.documents.handlers.outbox import (
     ANSWER_BYTES_MAX,
@@ -562,6 +562,11 @@ class DocumentInstance:
     def delete_after_ms(self) -> int:
         """See runtime.Instance."""
         return self._program.declaration.delete_after_ms
+
+    @property
+    def has_debts(self) -> bool:
+        """See runtime.Instance."""
+        return bool(debts_of(self._root))
 
     def expire(self, invocation: Invocation) -> Outcome:
         """See runtime.Instance."""

@@ -8,6 +8,7 @@ flows.py         the flow runtime, which stores a workflow as data at each await
 flow_status.py   the status of flows, for operators
 kept_answers.py  finds flows that retain an answer for a failed segment, so that they are not cancelled
 held_answers.py  answers that a flow has not consumed yet, and their undo asks if it never does
+debts.py         what a document still owes: held answers, undo asks and messages
 kept_values.py   serialization of flow variables
 kept_types.py    serialization of the types of containers in flow variables
 shared_values.py mutable objects that several flows share

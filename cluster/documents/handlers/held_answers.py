@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from cluster.documents.handlers.alarms import ASKS_FIELD, Ask
+from cluster.documents.handlers.alarms import Ask
 from cluster.documents.meter import uncounted
-from cluster.documents.runtime import UNDO_PREFIX
-from cluster.documents.state import Dict, FieldSpec, Record, StateRoot, field_spec
+from cluster.documents.state import Dict, FieldSpec, Record, field_spec
 from cluster.ids import Principal
 
 if TYPE_CHECKING:
@@ -27,7 +26,6 @@ if TYPE_CHECKING:
 ANSWERS_FIELD: Final = "-answers"
 UNDO_WITHIN_MS: Final = 7 * 86_400_000
 """The timeout of an undo ask."""
-_NAMED_MAX: Final = 20
 
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -100,21 +98,3 @@ class HeldAnswers:
                     request = b'{"request":%b,"value":%b}' % (answer.request, answer.value)
                     self._pending.ask_to_undo(id, answer.by, request, now_ms + UNDO_WITHIN_MS)
                     del held[id]
-
-
-def lost_with(root: StateRoot) -> str:
-    """Report the answers that would never be undone if the document were deleted. Empty if there are none.
-
-    The report omits their values, because it outlives the document.
-    """
-    with uncounted():
-        held = root.raw(ANSWERS_FIELD)._moot_parts() if root.is_set(ANSWERS_FIELD) else ()
-        lost = [f"{id} of {answer.by}" for id, answer in held]
-        asks = root.raw(ASKS_FIELD)._moot_parts()
-        lost += [f"{id.removeprefix(UNDO_PREFIX)} of {ask.to}" for id, ask in asks if id.startswith(UNDO_PREFIX)]
-    if not lost:
-        return ""
-    more = f", and {len(lost) - _NAMED_MAX} more" if len(lost) > _NAMED_MAX else ""
-    return (
-        f"AnswersDropped: the document was deleted, so these answers will not be undone: {', '.join(lost[:_NAMED_MAX])}{more}"
-    )

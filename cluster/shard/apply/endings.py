@@ -18,7 +18,7 @@ from cluster.errors import InvalidRequest, NotArmed
 from cluster.shard.apply.run import Run, check_usable
 from cluster.shard.model.decoders import of_json
 from cluster.shard.model.document import LiveDocument
-from cluster.shard.model.entries import TIME_PRINCIPAL, CommandKind, LogCommand
+from cluster.shard.model.entries import RULES, TIME_PRINCIPAL, CommandKind, LogCommand
 from cluster.shard.model.lifetime import Lifetime
 
 _BACKGROUND: Final = frozenset((CommandKind.LINK, CommandKind.SENT, CommandKind.FORGET, CommandKind.UPGRADE, CommandKind.HEAL))
@@ -71,10 +71,18 @@ def renew(live: LiveDocument, run: Run) -> Outcome:
 
 
 def check_expiry(live: LiveDocument, run: Run) -> None:
-    """Raise NotArmed unless the document has been idle for its whole period."""
+    """Raise NotArmed unless the document has been idle for its whole period, and owes nothing."""
     check_usable(live)
     if live.lifetime is None or live.lifetime.watched or run.now_ms < live.lifetime.ends_ms:
         raise NotArmed(f"{live.id} has not expired")
+    # The leader checks this too, but a command that was logged in the meantime may have added a debt.
+    if RULES[run.semantics].awaits_debts and has_debts(live):
+        raise NotArmed(f"{live.id} still owes an answer, an undo or a message")
+
+
+def has_debts(live: LiveDocument) -> bool:
+    """Return whether a document owes something that its expiry must wait for."""
+    return live.instance is not None and live.instance.has_debts
 
 
 def expire(live: LiveDocument, run: Run) -> Outcome:

@@ -77,7 +77,7 @@ class Expiry:
         return first_due_ms(live.due_ms, lifetime)
 
     def command(self, live: LiveDocument, time_ms: int) -> LogCommand | None:
-        """Return the command that a document's lifetime needs now. None if there is none, or an upgrade must come first."""
+        """Return the command that a document's lifetime needs now. None if there is none, or if expiry must wait."""
         lifetime, watched = live.lifetime, live.id in self._fanout.documents
         if lifetime is None:
             return None
@@ -95,7 +95,8 @@ class Expiry:
             return None
         if space is None or _cannot_upgrade(live, space):
             return endings.renewal(live, time_ms)
-        return endings.expiry(live)
+        # Most debts are settled in a moment. Restarting the period now would keep a document whose alarms send messages.
+        return None if endings.has_debts(live) else endings.expiry(live)
 
     def _is_stale(self, name: Name, lifetime: Lifetime) -> bool:
         """Whether this leader has seen viewers arrive or leave that the lifetime does not reflect."""
