@@ -125,6 +125,7 @@ class Meter:
     the ID is not reused.
     loads: whether the modules of a bundle are being loaded.
     uploads: whether the values being decoded may refer to uploaded files (`cluster.documents.state.blob`).
+    lent_blobs: during a call of a WebAssembly function, the blobs that it has received, by hash and media type.
     emitted: the events that the command emitted (see handlers/events.py).
     decimals_fixed: whether the fixed decimal context is already active (see `FixedDecimals`).
     run: a sequence number of commands and reads, by which the node's guard (a watchdog) distinguishes one long run from many
@@ -147,6 +148,7 @@ class Meter:
     decimals_fixed: bool = False
     loads: bool = False
     uploads: bool = False
+    lent_blobs: dict[tuple[str, str], Any] | None = None
     refusal: Exception | None = None
     fault: BaseException | None = None
     printed: list[str] = field(default_factory=list)

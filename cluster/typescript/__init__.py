@@ -2,6 +2,7 @@
 
 document.js    the module that documents import; its types are in document.d.ts
 values.js      the types of fields and arguments, and their JSON encoding
+options.js     the options that each function accepts
 handle.js      dispatches a request to the document's code
 context.js     `ctx`, the handler context
 state.js       `doc`, the state, with tracking of a handler's changes

@@ -22,6 +22,8 @@ const MANIFEST = "document.json";
 const PAGE = "static/index.html";
 /** The first edition with TypeScript. Its nodes neither count rows nor check `safe_integers`. */
 const EARLY_EDITION = "0.3";
+/** The pins, including none, under which unknown options only warn, and a table from elsewhere arrives as plain JSON. */
+const LENIENT_EDITIONS = [undefined, "0.1", "0.2", EARLY_EDITION, "0.4"];
 const BEGIN_MS_MAX = 10_000;
 /** What nodes can run, and what browsers can. */
 const NODE = "es2023", BROWSER = "es2022";
@@ -33,7 +35,7 @@ async function build(folder, edition) {
   if (!existsSync(join(folder, named))) throw new Wrong(`package.json: the document file ${named} does not exist`);
   const bundle = await bundler(folder), stem = basename(named, extname(named)), program = `${stem}.js`;
   const made = async (others) => {
-    const { text, map } = await compiled(bundle, join(folder, named), others, program, isEarly);
+    const { text, map } = await compiled(bundle, join(folder, named), others, program, edition);
     const places = new Places(join(folder, TARGET), program, map);
     return { text, map, places, ...evaluated(text, program, places) };
   };
@@ -50,7 +52,7 @@ async function build(folder, edition) {
     ...(await staticFiles(bundle, folder)),
     [program, text],
     [`${program}.map`, JSON.stringify(map)],
-    [`${MANIFEST}.map`, JSON.stringify(places.mapOf(written, parts))],
+    [`${MANIFEST}.map`, JSON.stringify({ ...places.mapOf(written, parts), x_moot_unknown_options: loaded.unknownOptions })],
     [MANIFEST, written], // last, because whoever sees it takes the others too
   ]));
 }
@@ -110,7 +112,7 @@ function imported(module, places) {
 }
 
 /** The program as one script, whose value is the function that nodes call, and its source map. */
-async function compiled(bundle, source, others, program, isEarly) {
+async function compiled(bundle, source, others, program, edition) {
   const imports = others.map(({ file }, at) => `import * as other${at} from ${JSON.stringify(file)};`);
   const contents = `import { handler } from "./handle.js";
     import * as module from ${JSON.stringify(source)};
@@ -126,7 +128,11 @@ async function compiled(bundle, source, others, program, isEarly) {
     sourcemap: "external",
   };
   const output = async (callsIt) => {
-    const define = { "globalThis.mootCallsHasOwnProperty": `${callsIt}`, "globalThis.mootIsEarlyEdition": `${isEarly}` };
+    const define = {
+      "globalThis.mootCallsHasOwnProperty": `${callsIt}`,
+      "globalThis.mootIsEarlyEdition": `${edition === EARLY_EDITION}`,
+      "globalThis.mootIsStrictEdition": `${!LENIENT_EDITIONS.includes(edition)}`,
+    };
     const { outputFiles } = await bundle({ ...options, define });
     const [map, text] = ["map", "js"].map((suffix) => outputFiles.find(({ path }) => path.endsWith(`.${suffix}`)).text);
     return { text, map: JSON.parse(map) };
@@ -136,10 +142,12 @@ async function compiled(bundle, source, others, program, isEarly) {
 }
 
 /** Run the program as a node does, without anything around it. Returns the exports of the author's file, in their order, the
-    parts of other documents, and `outer`, which gives the value of a name that policies use. */
+    parts of other documents, the unknown options, and `outer`, which gives the value of a name that policies use. */
 function evaluated(text, program, places) {
   const mootDeclared = (part) => places.note(part, new Error().stack);
-  const globals = vm.createContext({ mootDeclared, Intl: undefined, WebAssembly: undefined });
+  const unknownOptions = [];
+  const mootUnknownOption = (reason, isPolicy) => unknownOptions.push({ ...places.inStack(new Error().stack), reason, isPolicy });
+  const globals = vm.createContext({ mootDeclared, mootUnknownOption, Intl: undefined, WebAssembly: undefined });
   try {
     // All files are in one function, and esbuild lets no inner name hide one of theirs. Lines and columns stay as the map has them.
     const end = text.lastIndexOf("})();"), last = text.lastIndexOf("return ", end);
@@ -147,14 +155,16 @@ function evaluated(text, program, places) {
     const { module, elsewhere } = vm.runInContext(opened, globals, { filename: program, timeout: BEGIN_MS_MAX });
     const order = [...places.parts()], at = ([, part]) => order.indexOf(part);
     const sorted = Object.fromEntries(Object.entries(module).sort((one, other) => at(one) - at(other)));
-    return { module: sorted, elsewhere, outer: globals.mootOuter };
+    return { module: sorted, elsewhere, unknownOptions, outer: globals.mootOuter };
   } catch (error) {
     throw new Wrong(`${places.thrown(error)}: ${error.message ?? error}`);
   }
 }
 
 function described(loaded, places, file) {
-  const findings = [], { module } = loaded;
+  const { module, unknownOptions } = loaded;
+  // Other unknown options are left to the loader, which knows the edition.
+  const findings = unknownOptions.filter(({ isPolicy }) => isPolicy).map((option) => `${places.shown(option)}: ${option.reason}`);
   const description = new Description(loaded, file, (part, reason) => findings.push(`${places.of(part)}: ${reason}`));
   for (const part of places.parts()) {
     if (part.document === description.document && !Object.values(module).includes(part)) {

@@ -4,6 +4,7 @@ import { jsonOf } from "../json.js";
 import { below, newId } from "./call.js";
 import { policyName } from "./conditions.js";
 import { call } from "./current.js";
+import { checked } from "./options.js";
 import { elsewhere } from "./others.js";
 import { shown } from "./values.js";
 
@@ -42,17 +43,19 @@ export function contextOf(names) {
     get key() { return globalThis.mootRead("", "key"); },
     get cause() { return call.request.cause; },
     get now() { return new Date(call.request.now); },
-    after: (ms, alarm, args, options) => arm({ do: "after", ms: milliseconds(ms) }, alarm, args, options),
-    every: (ms, alarm, args, options) => arm({ do: "every", ms: milliseconds(ms) }, alarm, args, options),
-    at: (time, alarm, args, options) => arm({ do: "at", time: milliseconds(+time) }, alarm, args, options),
-    cron(expression, alarm, args, { zone, ...options } = {}) {
+    after: (ms, alarm, args, options) => arm({ do: "after", ms: milliseconds(ms) }, alarm, args, checked("ctx.after", options)),
+    every: (ms, alarm, args, options) => arm({ do: "every", ms: milliseconds(ms) }, alarm, args, checked("ctx.every", options)),
+    at: (time, alarm, args, options) => arm({ do: "at", time: milliseconds(+time) }, alarm, args, checked("ctx.at", options)),
+    cron(expression, alarm, args, options = {}) {
+      const { zone } = checked("ctx.cron", options);
       if (zone !== undefined && typeof zone?.name !== "string") throw new TypeError(`the zone must be a timeZone(name), not ${shown(zone)}`);
       arm({ do: "cron", expression, zone: zone?.name ?? null }, alarm, args, options);
     },
     cancel: (what) => tell(typeof what === "string" ? { do: "cancel", id: what } : { do: "cancel", call: nameOf(what, "alarm", "answer") }),
     ask: (of, request, then, within) =>
       tell({ do: "ask", of, request: jsonOf(request), then: nameOf(then, "answer"), within: milliseconds(within) }),
-    send(message, to, args, { then, within, onMissing } = {}) {
+    send(message, to, args, options = {}) {
+      const { then, within, onMissing } = checked("ctx.send", options);
       const { space = "", name } = (message?.kind === "message" && elsewhere.get(message)) || { name: nameOf(message, "message") };
       tell({
         do: "send", to, ...(space && { space }), call: name, args: written(message.args, args),
@@ -62,7 +65,8 @@ export function contextOf(names) {
       });
     },
     get refused() { return globalThis.mootRead("", "refused"); },
-    emit(event, fields) {
+    emit(event, fields, options) {
+      checked("ctx.emit", options?.constructor === Object ? options : { to: options }); // in Python, this argument is the policy
       const name = nameOf(event, "event"), to = typeof event.to === "function" ? { to: policyName("hears", name) } : {};
       tell({ do: "emit", event: name, fields: written(event.fields, fields), ...to });
     },

@@ -3,6 +3,7 @@
 // A part of a document, such as a handler or a view, is the author's object tagged with its kind. Its name is the name of its
 // export, which only code with access to the whole module knows: handle.js and describe.js.
 
+import { checked } from "./options.js";
 import { linkTo } from "./others.js";
 import { bool, declared, dict, maybe, principal, str } from "./values.js";
 
@@ -25,25 +26,27 @@ const response = { spelt: "", write: (value) => (typeof value === "string" ? { b
 const namedIn = (path) => Object.fromEntries(Array.from(path.matchAll(/\{(\w+)\}/g), ([, name]) => [name, str]));
 
 export function document(of) {
-  const made = { visible: {}, add: {}, ...of, kind: "document" };
-  const maker = (kind, more) => (part) => declared({ args: {}, ...more, ...part, kind, document: made });
+  const made = { visible: {}, add: {}, ...checked("document", of), kind: "document" };
+  const declare = (kind, part) => declared({ args: {}, ...part, kind, document: made });
+  const maker = (kind, more) => (part) => declare(kind, { ...more, ...checked(kind, part) });
   const kinds = ["construct", "message", "alarm", "view", "personal", "export", "presence", "connect", "disconnect"];
   for (const kind of kinds) made[kind] = maker(kind);
   made.adopt = maker("adopt", { args: { guest: principal } });
   made.event = maker("event", { fields: {} });
   made.answer = (part) => maker("answer", { args: { value: maybe(part.value) } })(part);
-  const route = (kind, method) => (path, part) =>
-    maker(kind, { body: plain, returns: response })({ ...part, method, path, args: { ...namedIn(path), ...part.args } });
-  const mayDelete = maker("delete", { returns: bool }), deletes = route("route", "DELETE");
-  made.get = route("get", "GET");
-  for (const method of ["post", "put", "patch"]) made[method] = route("route", method.toUpperCase());
-  made.webhook = (name, part) => made.post(`/-webhook/${name}`, part);
+  const route = (name, method) => (path, part) =>
+    declare(method === "GET" ? "get" : "route", {
+      body: plain, returns: response, ...checked(name, part), method, path, args: { ...namedIn(path), ...part.args },
+    });
+  const mayDelete = maker("delete", { returns: bool }), deletes = route("delete(path)", "DELETE");
+  for (const name of ["get", "post", "put", "patch"]) made[name] = route(name, name.toUpperCase());
+  made.webhook = (name, part) => route("webhook", "POST")(`/-webhook/${name}`, part);
   made.delete = (...given) => (given.length > 1 ? deletes : mayDelete)(...given);
   made.link = (source, part) => maker("link", linkTo(source, part.key, false))(part);
-  made.links = (source, part) => maker("link", linkTo(source, part.keys, true))(part);
+  made.links = (source, part) => declare("link", { ...linkTo(source, part.keys, true), ...checked("links", part) });
   made.aggregate = (source, part) => maker("aggregate", { source })(part);
   made.upgrade = (since, part) =>
-    maker(part.record ? "record_upgrade" : "upgrade", { before: {}, since, returns: part.record })(part);
+    declare(part.record ? "record_upgrade" : "upgrade", { before: {}, since, returns: part.record, ...checked("upgrade", part) });
   return declared(made);
 }
 
@@ -53,9 +56,9 @@ export const measure = {
   sum: (by) => ({ kind: "sum", by }),
   min: (by) => ({ kind: "min", by }),
   max: (by) => ({ kind: "max", by }),
-  top: (most, options) => ({ kind: "top", most, ...options }),
+  top: (most, options) => ({ kind: "top", most, ...checked("measure.top", options) }),
   group: (by, of) => ({ kind: "group", by, of }),
-  index: (by, options) => ({ kind: "index", by, ...options }),
+  index: (by, options) => ({ kind: "index", by, ...checked("measure.index", options) }),
 };
 
 /** The base class of the errors that handlers throw to refuse a command. `arguments` holds the error's fields as JSON. */

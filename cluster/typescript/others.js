@@ -1,5 +1,6 @@
 // References to other documents: links to their exports, and declarations of their parts when their module cannot be imported.
 
+import { checked } from "./options.js";
 import { read } from "./reading.js";
 import { declared, list, maybe, str } from "./values.js";
 
@@ -17,7 +18,7 @@ export function space(space) {
   };
   return {
     export: (name, returns) => named(name, { kind: "export", returns }),
-    message: (name, of) => named(name, { args: {}, ...of, kind: "message" }),
+    message: (name, of) => named(name, { args: {}, ...checked("space().message", of), kind: "message" }),
   };
 }
 

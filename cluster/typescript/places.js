@@ -44,7 +44,7 @@ export class Places {
   }
 
   /** Note a part when it is declared. */
-  note(part, stack) { this.#parts.set(part, this.#inStack(stack)); }
+  note(part, stack) { this.#parts.set(part, this.inStack(stack)); }
 
   parts() { return this.#parts.keys(); }
 
@@ -52,15 +52,16 @@ export class Places {
   file(part) { return join(this.#target, this.#parts.get(part).source); }
 
   /** Where a part is declared, such as `tally.ts:12`. */
-  of(part) { return this.#shown(this.#parts.get(part)); }
+  of(part) { return this.shown(this.#parts.get(part)); }
 
   /** Where something was thrown. */
-  thrown(error) { return this.#shown(this.#inStack(String(error?.stack))); }
+  thrown(error) { return this.shown(this.inStack(String(error?.stack))); }
 
-  #shown(place) { return place && `${relative(join(this.#target, ".."), join(this.#target, place.source))}:${place.line}`; }
+  /** A place as text. */
+  shown(place) { return place && `${relative(join(this.#target, ".."), join(this.#target, place.source))}:${place.line}`; }
 
   /** The first place in a trace that is the author's. */
-  #inStack(stack) {
+  inStack(stack) {
     for (const [, line, column = "1"] of stack.matchAll(new RegExp(`${this.#program}:(\\d+)(?::(\\d+))?`, "g"))) {
       const { originalSource, originalLine } = this.#map.findEntry(line - 1, column - 1);
       if (originalSource !== undefined && !this.#ignored.has(originalSource)) return { source: originalSource, line: originalLine + 1 };

@@ -29,7 +29,8 @@ function refuse() {
   throw new TypeError("what only reads changes nothing");
 }
 
-class Rows {
+/** A read-only table: a field of the document, or the rows in `json`. */
+export class Rows {
   #field;
   #type;
   /** Rows that were looked up, by name. They may be undefined. */
@@ -37,14 +38,15 @@ class Rows {
   #all;
   #size;
 
-  constructor(field, type) {
+  constructor(field, type, json) {
     this.#field = field;
     this.#type = type;
+    if (json !== undefined) this.#rows(json);
   }
 
-  #rows() {
+  #rows(json) {
     if (this.#all === undefined) {
-      const { row } = this.#type, all = (this.#all = read(this.#field) ?? {});
+      const { row } = this.#type, all = (this.#all = json ?? read(this.#field) ?? {});
       if (!row.plain) for (const name in all) all[name] = row.read(all[name]);
       this.#known.forEach((found, name) => { if (found !== undefined) all[name] = found; });
     }

@@ -7,6 +7,9 @@
 // nameOf: the name of the table row that has a value as its key, if that differs from the JSON form.
 // nests: whether a value can contain other mutable objects.
 
+import { checked } from "./options.js";
+import { Rows } from "./reading.js";
+
 /** A value, for messages. */
 export function shown(value) {
   if (typeof value === "bigint") return `${value}n`;
@@ -231,7 +234,8 @@ export const set = (of) => new Type(`OrderedSet[${of.spelt}]`, {
   parts: (value, visit) => visit(value),
 });
 
-export function record(name, fields) {
+export function record(name, fields, options) {
+  checked("record", options);
   const names = Object.keys(fields), types = Object.values(fields);
   const converted = names.filter((each) => !fields[each].plain);
   const changing = names.filter((each) => fields[each].copy);
@@ -280,7 +284,16 @@ export function record(name, fields) {
 
 export function table(row, ...given) {
   const key = typeof given[0] === "string" ? given.shift() : undefined;
-  return new Type(`Table[${row.spelt}]`, { kind: "table", of: [row], row, key, ...given[0] });
+  return new Type(`Table[${row.spelt}]`, {
+    kind: "table",
+    of: [row],
+    row,
+    key,
+    plain: !globalThis.mootIsStrictEdition,
+    read: (json) => (globalThis.mootIsStrictEdition ? new Rows("", { key, row }, json) : json),
+    write: (value) => (row.plain || typeof value?.toJSON !== "function" ? value : mapped(value.toJSON(), row.write)),
+    ...checked("table", given[0]),
+  });
 }
 
 /** Tell the build where something was declared: it has this function, and nodes have not. */

@@ -131,6 +131,12 @@ CHANGES: Final = (
         "setting a schedule again keeps a firing that is due",
         _nodes(ast.Call, r"ctx\.(cron\(|every\((?=.*start=)).*id="),
     ),
+    EditionChange(5, "in TypeScript, a handler can store and return a `blob`", _manifest(r"\bBlob\b")),
+    EditionChange(
+        5,
+        "in TypeScript, a table in `before` or from a link is a read-only table instead of its JSON",
+        _manifest(r'(?s)\A(?=.*Table\[).*"(upgrades|links)":'),
+    ),
 )
 
 

@@ -10,6 +10,9 @@ A client uploads a large file first, and then sends the reference that the uploa
 "upload"}. Only the document's leader can verify that reference, so it is accepted only in payloads that the leader checks
 (`naming_uploads`).
 
+A WebAssembly function receives only references. Its response may repeat those that it received in the same call
+(`METER.lent_blobs`).
+
 Views also show the plain form. Only BlobType creates that form, and it has its own class, `Reference`, so code that searches a
 view for blobs cannot mistake an author's or a client's object for one.
 
@@ -214,6 +217,8 @@ class Reference(dict[str, Any]):
 def _reference(blob: Blob, kept: Blob | None) -> Reference:
     made = Reference(hash=blob.hash, size=blob.size, media_type=blob.media_type)
     made.blob = kept
+    if METER.lent_blobs is not None:
+        METER.lent_blobs[blob.hash, blob.media_type] = blob
     return made
 
 
@@ -258,6 +263,12 @@ class BlobType(StateType):
             raise expected('an object {"data": base64, "media_type": text}', value)
         if METER.uploads and "upload" in value:
             return self._from_upload(value)
+        if METER.lent_blobs is not None and "hash" in value:
+            named = self.from_plain(value)
+            lent: Blob | None = METER.lent_blobs.get((named.hash, named.media_type))
+            if lent is None or lent.size != named.size:
+                raise ValueError("a blob must be an unmodified value from the arguments or the state")
+            return lent
         if not {"data"} <= value.keys() <= {"data", "media_type"}:
             raise ValueError('a blob must be {"data": base64, "media_type": string}, or the object that its upload returned')
         text = value["data"]

@@ -113,6 +113,11 @@ class ManifestModule:
         reason = f"{'.'.join(place)}: {reason}" if place else reason
         return spelt(Finding(*self._author_place(place), CODE, reason, instead), self.text)
 
+    def unknown_options(self) -> list[Finding]:
+        """Return a finding for each unknown option in the source of a generated manifest."""
+        options = [] if self._written is None else self._written.unknown_options
+        return [Finding(file, line, CODE, reason, "correct or remove it") for file, line, reason in options]
+
     def discard(self) -> None:
         """Remove everything that was registered."""
         sys.modules.pop(self.namespace, None)
@@ -208,6 +213,9 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
     if guest is None:
         reason = f"there is no file {manifest.module!r} in the manifest's directory"
         raise invalid([module.finding(("module",), reason, "run moot wasm build to compile it")])
+    unknown = module.unknown_options()
+    if unknown and bundle.format >= 5 and bundle.is_pinned:
+        raise invalid(unknown)
     zones = bundle.zones()
     if manifest.time_zones and not zones.rules:
         instead = "deploy it with `moot space deploy`, which adds them"
@@ -228,6 +236,7 @@ def _declaration(module: ManifestModule, manifest: Manifest, given: CompiledMani
         raise invalid([module.finding(*each) for each in told]) from None
     made.documents = (found.document,)
     made.warnings += found.warnings
+    made.doubts += map(str, unknown)
     made.zones = found.declared.zones = zones
     made.engine = guest.engine
     return made

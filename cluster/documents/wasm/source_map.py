@@ -35,12 +35,24 @@ class Place(NamedTuple):
     column: int
 
 
+class _UnknownOption(msgspec.Struct, frozen=True):
+    """An option of a TypeScript declaration that the library does not know, and its location."""
+
+    reason: str
+    source: str = ""
+    line: int = 1
+
+
 class _Wire(msgspec.Struct, frozen=True, rename="camel"):
-    """The members of a source map's JSON that are needed to resolve locations."""
+    """The members of a source map's JSON that Moot reads.
+
+    unknown_options: an extension of a manifest's map. The manifest itself cannot hold it, because older nodes would reject it.
+    """
 
     sources: list[str | None]
     mappings: str
     ignore_list: list[int] = []
+    unknown_options: list[_UnknownOption] = msgspec.field(default=[], name="x_moot_unknown_options")
 
 
 class SourceMap:
@@ -52,6 +64,8 @@ class SourceMap:
         self._ignored = frozenset(wire.ignore_list)
         self._sources = [normpath(f"{BUILD}/{source}") for source in wire.sources]
         self._lines = list(_lines(wire.mappings))
+        self.unknown_options = [(normpath(f"{BUILD}/{each.source}"), each.line, each.reason) for each in wire.unknown_options]
+        """The file, line and description of each option that the TypeScript build did not know."""
 
     @classmethod
     def beside(cls, path: str, files: Mapping[str, bytes]) -> SourceMap | None:
