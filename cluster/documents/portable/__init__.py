@@ -7,6 +7,7 @@
     sorting.py             a sort with a fixed sequence of comparisons
     searches.py            the error message of `index`
     early_annotations.py   eager evaluation of annotations, which Python 3.14 defers
+    classes.py             Enums of partial functions, and `super()` in dataclasses with slots (from bundle format 5 on)
     truth.py               the truth value of NotImplemented
 
 Code with bundle format 4 or later has the same outcomes everywhere. Code with an older format must replay unchanged, so on the

@@ -34,6 +34,7 @@ from cluster.documents.meter import (
     leave_call,
     with_allowance,
 )
+from cluster.documents.portable.classes import rebind_methods
 from cluster.documents.portable.sorting import is_totally_ordered, sort
 from cluster.documents.portable.truth import testable
 from cluster.documents.sandbox import nearest_floats
@@ -536,6 +537,8 @@ def dataclass(cls: type[Any] | None = None, /, **options: Any) -> Any:
         compares = "__eq__" in plain.__dict__
         documented = plain.__doc__ is not None
         made: type[Any] = dataclasses.dataclass(plain, **options)
+        if made is not plain and METER.semantics >= 5:
+            rebind_methods(plain, made)
         if issubclass(made, Refused) and not documented:
             made.__doc__ = None  # the generated docstring would become the refusal's message
         found = made.__dict__.get("__hash__")

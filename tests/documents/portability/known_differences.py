@@ -1,4 +1,4 @@
-"""Whole documents on which Pythons disagree by themselves, each with the one outcome that it has under bundle format 4."""
+"""Whole documents on which Pythons disagree by themselves, each with the one outcome that it has under the newest format."""
 
 import json
 import textwrap
@@ -113,6 +113,27 @@ PROGRAMS = {
     ),
     "a docstring with a lone surrogate": ('def odd():\n    """\\ud800"""', "return odd()", "None"),
     "a partial in a class": ("class Scale:\n    twice = functools.partial(operator.mul, 2)", "return Scale().twice(4)", "8"),
+    "a partial in an Enum": (
+        "class Step(enum.Enum):\n    UP = functools.partial(operator.add, 1)\n    STAY = 0",
+        "return [each.name for each in Step], Step.UP.value(2)",
+        "(['UP', 'STAY'], 3)",
+    ),
+    **{
+        f"super() in a {kind} of a dataclass with slots": (
+            "class Item:\n    @classmethod\n    def price(cls):\n        return 1\n"
+            f"@dataclasses.dataclass(slots=True, frozen=True)\nclass Gift(Item):\n    {decorator}\n"
+            "    def total(self):\n        return super().price() + 1",
+            f"return Gift().{use}",
+            "2",
+        )
+        for kind, decorator, use in (
+            ("method", "", "total()"),
+            ("class method", "@classmethod", "total()"),
+            ("cached method", "@functools.cache", "total()"),
+            ("property", "@property", "total"),
+        )
+    },
+    "an unknown attribute of a frozen dataclass with slots": (ORDER, "Order().other = 1", "raises FrozenInstanceError"),
     "a slice as a key": ("", "found = {}\nfound[1:2] = 3", "raises TypeError"),
     "a pattern with an attribute of a later Python": (
         "class Own:\n    from_number = 1",
