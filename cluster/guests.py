@@ -43,6 +43,12 @@ def guest_named(name: str) -> str:
     return f"~{sha256(name.encode()).hexdigest()[:32]}@{GUEST_AUTHORITY}"
 
 
+def guest_in(adoption: bytes) -> str:
+    """Return the guest that an adoption's payload names, or an empty string if a gateway cannot have built the payload."""
+    guest = adoption.removeprefix(b'{"guest":"').removesuffix(b'"}').decode(errors="replace")
+    return guest if is_guest(guest) else ""
+
+
 def quota_holder(principal: str, space: str) -> str:
     """Return the name under which a principal's storage is counted.
 

@@ -829,6 +829,10 @@ class Instance(Protocol):
         """
         ...
 
+    def adopted_guest(self, payload: bytes) -> Principal | None:
+        """Return the guest with whose rights an adoption also acts, or None if the code grants it only the sender's."""
+        ...
+
     def arguments(self, raw: bytes) -> bytes:
         """Return the canonical form of the view and window arguments `{view: {parameter: value}}`, or b"" if there are none.
 

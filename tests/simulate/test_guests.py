@@ -7,7 +7,11 @@ from pathlib import Path
 import pytest
 
 from cluster.documents.declaration.document import Document
-from cluster.errors import InvalidBundle, PermissionDenied
+from cluster.documents.runtime import ADOPT_CHANNEL
+from cluster.errors import InvalidBundle, PermissionDenied, UnknownChannel
+from cluster.guests import guest_named
+from cluster.session.operations import Kind
+from cluster.simulate import Simulation
 from cluster.simulate.importing import load
 
 SOURCE = Path(__file__).with_name("party.py").read_text()
@@ -42,6 +46,74 @@ def test_without_the_option_open_gates_deny_guests(tmp_path: Path) -> None:
     for attempt in (guest.score, guest.view, lambda: room.aggregate("Parties", by=guest.who), newcomer.create, newcomer.view):
         with pytest.raises(PermissionDenied):
             attempt()
+
+
+CART = """from moot import Command, Document, Principal, field, on, read
+
+class Cart(Document, guests=True):
+    owner: Principal = field.public()
+
+    @on.construct
+    def open(self, ctx: Command, owner: Principal) -> None:
+        self.owner = owner
+
+    @read.gate
+    def enter(self, who: Principal) -> bool:
+        return who == self.owner
+
+    @on.adopt
+    def carry_over(self, ctx: Command, guest: Principal) -> None:
+        self.owner = ctx.sender
+"""
+
+
+def cart_of_a_guest(folder: Path, source: str = CART) -> Simulation:
+    (folder / "cart.py").write_text(source)
+    return load(folder / "cart.py").simulate(owner=guest_named("ann"))
+
+
+def test_an_adoption_passes_the_gate_with_either_identity(tmp_path: Path) -> None:
+    cart = cart_of_a_guest(tmp_path)
+    ann, bob = cart.visitor("ann@acme"), cart.visitor("bob@acme")
+    with pytest.raises(PermissionDenied):
+        bob.adopt_guest(cart.guest("bob"))
+    for payload in ({}, {"guest": 1}, {"guest": "ann@acme"}):
+        with pytest.raises(PermissionDenied):
+            bob.send(ADOPT_CHANNEL, payload)
+    ann.adopt_guest(cart.guest("ann"))
+    ann.adopt_guest(cart.guest("other"))
+    with pytest.raises(PermissionDenied):
+        bob.send(ADOPT_CHANNEL, {"guest": "ann@acme"})
+    assert ann.view() == {"owner": "ann@acme"}
+    assert cart.replay().equal
+
+
+@pytest.mark.parametrize(
+    "source", ['# moot: edition = "0.4"\n' + CART, CART.replace(", guests=True", "")], ids=["0.4", "closed"]
+)
+def test_a_guest_lends_no_rights_in_older_code_or_without_the_option(tmp_path: Path, source: str) -> None:
+    cart = cart_of_a_guest(tmp_path, source)
+    with pytest.raises(PermissionDenied):
+        cart.visitor("ann@acme").adopt_guest(cart.guest("ann"))
+
+
+def test_only_the_holder_of_an_admitted_guest_learns_why_an_adoption_fails(tmp_path: Path) -> None:
+    cart = cart_of_a_guest(tmp_path, CART.partition("    @on.adopt")[0])
+    ann = cart.visitor("ann@acme")
+    with pytest.raises(UnknownChannel):
+        ann.adopt_guest(cart.guest("ann"))
+    with pytest.raises(PermissionDenied):
+        ann.adopt_guest(cart.guest("bob"))
+    with pytest.raises(PermissionDenied):
+        ann.send("other", {"guest": guest_named("ann")})
+
+
+def test_a_revoked_guest_cannot_be_adopted(tmp_path: Path) -> None:
+    cart = cart_of_a_guest(tmp_path)
+    cart.node.operate(Kind.SEND, "access", {"do": "add_anonymous", "name": "guest", "spaces": ["other"]})
+    cart.node.operate(Kind.SEND, "access", {"do": "revoke_tokens", "principal": guest_named("ann")})
+    with pytest.raises(PermissionDenied, match="revoked"):
+        cart.visitor("ann@acme").adopt_guest(cart.guest("ann"))
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,12 @@ from tests.typescript.project import needs_node, project, with_packages
 
 DOCUMENT = """import { anyone, document, maybe, principal } from "moot-client/document";
 
-export const room = document({ guests: true, gate: anyone, state: { host: maybe(principal) }, visible: { host: anyone } });
+export const room = document({
+  guests: true,
+  gate: (doc, who) => doc.host === null || doc.host === who,
+  state: { host: maybe(principal) },
+  visible: { host: anyone },
+});
 export const open = room.construct({ run(doc) { doc.host = null; } });
 export const take = room.message({ run(doc, ctx) { doc.host = ctx.sender; } });
 export const carryOver = room.adopt({ run(doc, ctx, guest) { if (doc.host === guest) doc.host = ctx.sender; } });
@@ -22,10 +27,10 @@ SCRIPT = """import { simulate } from "moot-client/test";
 setTimeout(() => process.exit(1), 90_000);
 const room = await simulate(), guest = room.guest("ann"), ann = room.visitor("ann@acme");
 await guest.send("take");
-for (const adopted of [room.guest("bob"), guest]) {
-  await ann.adoptGuest(adopted);
-  console.log((await guest.view()).host);
-}
+await ann.adoptGuest(room.guest("bob")).catch((error) => console.log(error.reason));
+console.log((await guest.view()).host);
+await ann.adoptGuest(guest);
+console.log((await ann.view()).host);
 process.exit(0);
 """
 
@@ -38,4 +43,4 @@ def test_a_user_adopts_a_guest(tmp_path: Path) -> None:
     moot.chmod(0o755)
     environment = os.environ | {"MOOT": str(moot), "PYTHONPATH": str(Path(__file__).parents[2])}
     done = subprocess.run(["node", "script.js"], cwd=made, env=environment, capture_output=True, text=True, timeout=120)
-    assert done.stdout.split() == [guest_named("ann"), "ann@acme"], done.stderr
+    assert done.stdout.split() == ["PERMISSION_DENIED", guest_named("ann"), "ann@acme"], done.stderr

@@ -85,6 +85,10 @@ def _has_hidden_fields(record: type[Record]) -> bool:
         return False
 
 
+def _adoptions(program: DocumentProgram) -> list[Place]:
+    return [*_nodes(ast.Attribute, r"on\.adopt$")(program), *_manifest(r'"adopt": ?\{')(program)]
+
+
 def _feature(since: int, names: str) -> EditionChange:
     what = ", ".join(f"`ctx.{name}`" for name in names.split()) + " can be used"
     return EditionChange(since, what, _nodes(ast.Attribute, rf"ctx\.({'|'.join(names.split())})$"), is_feature=True)
@@ -137,6 +141,7 @@ CHANGES: Final = (
         "in TypeScript, a table in `before` or from a link is a read-only table instead of its JSON",
         _manifest(r'(?s)\A(?=.*Table\[).*"(upgrades|links)":'),
     ),
+    EditionChange(5, "an adoption also runs if the gate admits only the guest", _adoptions),
 )
 
 

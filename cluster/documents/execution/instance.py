@@ -59,6 +59,7 @@ from cluster.documents.meter import METER, Exhausted, charge
 from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
+    ADOPT_CHANNEL,
     ALARM_CHANNEL,
     ANSWER_CHANNEL,
     CONNECT_CHANNEL,
@@ -91,7 +92,7 @@ from cluster.errors import (
     RejectedError,
     StorageDamaged,
 )
-from cluster.guests import GUEST_AUTHORITY, GUEST_DENIED, GUESTS_SINCE_FORMAT, is_guest
+from cluster.guests import GUEST_AUTHORITY, GUEST_DENIED, GUESTS_SINCE_FORMAT, guest_in, is_guest
 from cluster.ids import DocumentId, Principal
 from cluster.payloads import Redacted
 
@@ -629,7 +630,9 @@ class DocumentInstance:
         try:
             if self._command_gate is not None or channel.allow is not None:
                 gated = channel.gated and (trigger is None or trigger.gated)
-                if gated and (denied := self._denial(channel, invocation, invocation.sender)):
+                adopts = channel.name == ADOPT_CHANNEL and trigger is None  # only a gateway verifies the guest
+                guest = self.adopted_guest(invocation.payload) if adopts else None
+                if gated and (denied := self._denial(channel, invocation, invocation.sender, guest)):
                     denied.steps = meter.end()
                     return denied
             journal.begin(index=invocation.index, new_id=RowIds(invocation.seed))
@@ -812,10 +815,14 @@ class DocumentInstance:
         declaration = self._program.declaration
         return (invocation.knows_guests or declaration.semantics >= GUESTS_SINCE_FORMAT) and excludes(declaration.cls, who)
 
-    def _denial(self, channel: Channel, invocation: Invocation, who: Principal) -> Outcome | None:
+    def _denial(
+        self, channel: Channel, invocation: Invocation, who: Principal, guest: Principal | None = None
+    ) -> Outcome | None:
         """Check the gate and the channel's policy. Return the DENIED outcome, or None if both allow the principal.
 
         A policy that fails denies access, and the failure is reported to operators.
+
+        guest: a second identity of the principal, which may pass the gate in its place.
         """
         if channel.name == MISSING_CHANNEL and self._is_webhook(who):
             return None
@@ -824,7 +831,10 @@ class DocumentInstance:
         denied = _DENIED
         error: BaseException | None = None
         try:
-            admitted = self._command_gate is None or verdict_of(self._command_gate(self._document, who))
+            gate = self._command_gate
+            admitted = gate is None or verdict_of(gate(self._document, who))
+            if not admitted and gate is not None and guest is not None:
+                admitted = verdict_of(gate(self._document, guest))
             if admitted and channel.allow is not None:
                 denied = _DENIED_BY_ALLOW if METER.semantics >= 2 else _DENIED
                 admitted = verdict_of(channel.allow(self._document, who))
@@ -875,6 +885,11 @@ class DocumentInstance:
             return False
         found = self._channels.get(channel)
         return found is None or found.allow is None or self._evaluator.allows(found.allow, who)
+
+    def adopted_guest(self, payload: bytes) -> Principal | None:
+        """See runtime.Instance."""
+        program, guest = self._program, guest_in(payload)
+        return Principal.parse(guest) if guest and program.admits_guests and program.semantics >= 5 else None
 
     def _is_webhook(self, who: Principal) -> bool:
         """Whether a principal represents one of this class's webhooks, whose signatures replace the gate."""

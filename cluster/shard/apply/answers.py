@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.documents.runtime import ANSWER_CHANNEL, NOT_ALLOWED, Answers, Code, refusal_of
+from cluster.documents.runtime import ADOPT_CHANNEL, ANSWER_CHANNEL, NOT_ALLOWED, Answers, Code, refusal_of
 from cluster.documents.views.answers import WITHOUT_CODE
 from cluster.errors import (
     AnsweredError,
@@ -82,12 +82,18 @@ def answers_of(live: LiveDocument) -> Answers:
     return WITHOUT_CODE if live.program is None else live.program.answers
 
 
-def of_stranger(live: LiveDocument, who: Principal) -> PermissionDenied | None:
+def of_stranger(live: LiveDocument, who: Principal, channel: str = "", payload: bytes = b"") -> PermissionDenied | None:
     """Return PermissionDenied if the document's gate rejects `who`. It is the only error that such a principal may see.
 
     Return None if the gate admits the principal or the document does not exist.
+
+    channel, payload: the principal's message. An adoption also passes if the gate admits its guest.
     """
-    return None if live.instance is None or live.instance.admits(who) else PermissionDenied(DENIED_BY[""])
+    instance = live.instance
+    if instance is None or instance.admits(who):
+        return None
+    guest = instance.adopted_guest(payload) if channel == ADOPT_CHANNEL else None
+    return None if guest is not None and instance.admits(guest) else PermissionDenied(DENIED_BY[""])
 
 
 def deliver(origins: list[Origin], replies: dict[int, Reply], turn: ReadyBuilder) -> None:

@@ -315,7 +315,7 @@ def _of_stranger(live: LiveDocument, command: LogCommand) -> PermissionDenied | 
     """Return the error that replaces any other if the gate rejects the sender of a message or deletion."""
     if command.kind not in (_SEND, _DELETE) or command.channel == ADDED_CHANNEL:
         return None
-    return of_stranger(live, Principal.parse(command.principal))
+    return of_stranger(live, Principal.parse(command.principal), command.channel, command.payload)
 
 
 def _unchecked_code(live: LiveDocument, task: Task) -> bytes | None:

@@ -24,7 +24,7 @@ from msgspec import Struct
 
 from cluster.documents.canonical_json import SMALL_BYTES
 from cluster.documents.execution.blobs import files_of
-from cluster.documents.runtime import ADDED_CHANNEL, UPGRADE_CHANNEL, Code, CodeFailure
+from cluster.documents.runtime import ADDED_CHANNEL, ADOPT_CHANNEL, UPGRADE_CHANNEL, Code, CodeFailure
 from cluster.documents.state.blob import uploads_in
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
@@ -46,6 +46,7 @@ from cluster.errors import (
     UnknownDocument,
     UploadLost,
 )
+from cluster.guests import guest_in
 from cluster.ids import MOOT_AUTHORITY, DocumentId, Name, Principal, check_key, check_space
 from cluster.session.failures import failure_of
 from cluster.session.identity import IDENTITY_BYTES
@@ -61,10 +62,10 @@ from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.causes import UNKNOWN, newest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import (
+    SEED_BYTES,
     COMMANDS_MAX,
     ENTRY_BYTES_MAX,
     RULES,
-    SEED_BYTES,
     UPGRADER,
     CommandKind,
     Entry,
@@ -754,7 +755,7 @@ class Batcher:
             return error
         if live.instance is None:
             return DocumentDeleted(f"{live.id} was deleted")
-        denied = of_stranger(live, Principal.parse(operation.principal))
+        denied = of_stranger(live, Principal.parse(operation.principal), operation.channel, operation.payload)
         settle_reads(self._shared.on_failure, self._shared.usage, live, None, self._now_ms)  # a rejection is free
         return denied or error
 
@@ -779,9 +780,10 @@ class Batcher:
     def _is_repeatable(self, command: LogCommand) -> bool:
         """Return whether similar messages directly after this command can reuse its validation result.
 
-        A space with an exhausted balance accepts only duplicates, so each of its messages must be checked.
+        A space with an exhausted balance accepts only duplicates, so each of its messages must be checked. So must the guest
+        of each adoption.
         """
-        return command.kind == _SEND and not self._shared.usage.closed(command.space)
+        return command.kind == _SEND and command.channel != ADOPT_CHANNEL and not self._shared.usage.closed(command.space)
 
     def _checked(self, operation: Operation, command: LogCommand) -> _Checked:
         return _Checked(operation, command.code_hash, self._shared.programs.get(command.code_hash).check_sent)
@@ -808,6 +810,10 @@ class Batcher:
             # The gate also enforces this, but only at apply time. By then, deployed code has been compiled and therefore
             # executed.
             raise PermissionDenied("only the cluster itself can write to the system document")
+        if operation.channel == ADOPT_CHANNEL and self._shared.metadata.current.access.revoked_until_s(
+            guest_in(operation.payload)
+        ):
+            raise PermissionDenied("an operator has revoked this guest")
         if operation.kind == Kind.CREATE:
             check_space(operation.space)
             check_key(operation.key)

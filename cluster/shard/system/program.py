@@ -537,6 +537,9 @@ class SystemInstance(Instance):
     def admits(self, who: Principal, channel: str = "") -> bool:
         return who.authority == OPERATOR.authority
 
+    def adopted_guest(self, payload: bytes) -> None:
+        return None
+
     classes_vary = False
     rights_revision = 0
 

@@ -9,7 +9,7 @@ import pytest
 from cluster.documents.deploy.edition_changes import CHANGES
 from tests.documents.conftest import Stage, loaded
 
-HEAD = """from cluster import Command, Document, Maybe, Record, Request, Table, anyone, field, on
+HEAD = """from cluster import Command, Document, Maybe, Principal, Record, Request, Table, anyone, field, on
 class Open(Record):
     option: str = ""
 class Vote(Record):
@@ -47,6 +47,7 @@ SAMPLES = {
     "loop over a list": "        for _ in self.numbers:\n            self.numbers.clear()\n",
     "schedule again": "        ctx.cron('0 9 * * *', self.go, id='go')\n",
     "`import a.b`": PASS + "import collections.abc\n",
+    "an adoption": PASS + "    @on.adopt\n    def take(self, ctx: Command, guest: Principal) -> None:\n" + PASS,
 }
 (RECORD_STRINGS,) = [change for change in CHANGES if "string of a record" in change.what]
 IN_PYTHON = [change for change in CHANGES if "TypeScript" not in change.what]
@@ -55,7 +56,7 @@ IN_PYTHON = [change for change in CHANGES if "TypeScript" not in change.what]
 @pytest.mark.parametrize("change", IN_PYTHON, ids=lambda change: change.what)
 def test_a_change_is_found_only_in_code_that_it_affects(change):
     (sample,) = [source for words, source in SAMPLES.items() if words in change.what]
-    ((file, line),) = change.places(loaded(HEAD + sample, format=3))
+    ((file, line),) = change.places(loaded(HEAD + sample, format=max(3, change.since - 1)))
     assert (file, line >= BODY_LINE) == ("document.py", True)
     assert change.places(loaded(HEAD + PASS, format=3)) == []
 
