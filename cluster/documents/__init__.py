@@ -16,6 +16,7 @@ stores the outcomes. It depends only on the types in that file.
     portable/           replacements for interpreter behaviour that differs between Python versions
     wasm/               builds document classes from the manifests of WebAssembly bundles
     meter.py            the execution budget of the running command
+    seeds.py            separates a command's random values from its IDs
     runaways.py         errors for author code that the node interrupted for using too much time or memory
     quarantine.py       temporarily rejects reads that were interrupted
     source.py           helpers for parsing and inspecting author source code

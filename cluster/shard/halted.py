@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from cluster.documents.seeds import SEED_BYTES
 from cluster.errors import StorageDamaged
 from cluster.ids import DocumentId, LogIndex, NodeId, ReplicaId
 from cluster.shard.health import HealthEvent
@@ -11,7 +12,6 @@ from cluster.shard.messages.halts import HaltQuery, Progress
 from cluster.shard.messages.ready import ReadyBuilder
 from cluster.shard.model.document import LiveDocument, decode_head
 from cluster.shard.model.entries import (
-    SEED_BYTES,
     SPLIT_MARK,
     Abort,
     ExtendedEntry,

@@ -14,6 +14,8 @@ working.py        runs worker functions for a simulated document
 document_time.py  an event loop that runs on simulated time
 worlds.py         `assert_hidden`: runs a scenario with different secrets, and compares what a viewer receives
 recording.py      records everything that one viewer receives
+readable.py       reads everything that one viewer may read
+entropy.py        random bytes with which two seeds yield the same IDs
 kit.py            a JSON protocol for tests in other languages
 importing.py      makes tests import the deployed classes
 partition.py      simulated network partitions between documents

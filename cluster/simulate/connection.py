@@ -198,7 +198,7 @@ class Connection:
             self._node.run()
 
     def _make_session(self) -> bytes:
-        return new_identity(self._node.now_ms, self._node.random.randbytes(RANDOM_BYTES))
+        return new_identity(self._node.now_ms, self._node.entropy(RANDOM_BYTES))
 
     def _step(self, event: Event) -> None:
         effects = self._machine.step(event, float(self._node.now_ms))

@@ -23,13 +23,12 @@ from cluster.documents.declaration.document import Document
 from cluster.documents.http.calls import Answer
 from cluster.documents.views.evaluator import ERRORS_MEMBER
 from cluster.errors import ClusterError, HandlerFailed, InvalidRequest
-from cluster.ids import Principal
 from cluster.simulate.connection import Screen
 from cluster.simulate.document import CREATOR, KEY, Simulation, Visitor, simulate
 from cluster.simulate.importing import load
 from cluster.simulate.node import SimulatedNode
 from cluster.simulate.recording import Recording
-from cluster.simulate.worlds import check_secrets, compare
+from cluster.simulate.worlds import check_secrets, compare, next_world
 
 
 class Request(Struct, frozen=True, forbid_unknown_fields=True):
@@ -118,7 +117,7 @@ class TestKit:
                 return self._create(made, request)
             case "world":
                 check_secrets(request.value)
-                return self._worlds.append(Recording(str(Principal.parse(request.who))))
+                return self._worlds.append(next_world(self._worlds, request.who))
             case "compare":
                 return compare(self._worlds, request.value)
             case "forget":

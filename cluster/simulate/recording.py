@@ -10,13 +10,17 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from cluster.documents.runtime import HTTP_CHANNEL
 from cluster.ids import DocumentId, Position, Principal
 from cluster.session.operations import COMMAND_KINDS, Delta, Kind, Operation, Reply
+from cluster.simulate.entropy import Entropy
+
+if TYPE_CHECKING:
+    from cluster.simulate.node import SimulatedNode
 
 BODY: Final = "body"
 PATCH: Final = "patch"
@@ -48,11 +52,24 @@ class Recording:
     """An ordered log of the messages that one viewer received in a test.
 
     It covers all simulated nodes that were started while this log was active.
+
+    baseline: an earlier run of the same test, whose IDs the nodes repeat even if their seeds differ.
+    presented: the presence values of all clients, which no history contains.
     """
 
-    def __init__(self, viewer: str) -> None:
+    def __init__(self, viewer: str, baseline: Recording | None = None) -> None:
         self.viewer = viewer
         self.received: list[Received] = []
+        self.presented: list[bytes] = []
+        self.nodes: list[SimulatedNode] = []
+        self._entropies: list[Entropy] = []
+        self._baselines = iter([] if baseline is None else baseline._entropies)
+
+    def add_node(self, node: SimulatedNode, seed: int) -> Callable[[int], bytes]:
+        """Register a starting node, and return its source of random bytes."""
+        self.nodes.append(node)
+        self._entropies.append(Entropy(seed, node.random, next(self._baselines, None)))
+        return self._entropies[-1]
 
     def note(self, who: Principal, channel: str, document: DocumentId, time_ms: int, value: object) -> None:
         """Record data that a principal obtains from the test API rather than through a stream."""
@@ -87,6 +104,8 @@ class Tap:
     def sent(self, operations: list[Operation]) -> None:
         """Track the viewer's operations, so that their replies and deltas are recorded."""
         for operation in operations:
+            if operation.kind == Kind.PRESENT:
+                self._recording.presented.append(bytes(operation.payload))
             if operation.principal == self._recording.viewer and operation.kind != Kind.UNWATCH:
                 # copied, because the node modifies the original
                 self._operations[operation.id] = msgspec.structs.replace(operation)

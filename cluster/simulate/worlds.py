@@ -6,21 +6,28 @@ through a sum, a length, an order or an ETag.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import suppress
 from itertools import zip_longest
 from typing import Any, Final, TypeVar
 
 import msgspec
 
+from cluster.errors import InvalidRequest
 from cluster.ids import Principal
 from cluster.replay.file import position_of
-from cluster.replay.timeline import views_of
+from cluster.replay.timeline import steps, views_of
+from cluster.simulate.readable import Reader
 from cluster.simulate.recording import BEGINNING, BODY, PATCH, VIEW, Received, Recording
 
 SecretT = TypeVar("SecretT")
 CONTEXT_BYTES: Final = 60
 """The number of bytes that a report shows on each side of the first difference."""
 COMMANDS_SHOWN_MAX: Final = 5
+NOT_DETERMINISTIC: Final = (
+    "the scenario is not deterministic: two runs with the same secret differ. Avoid clocks, random values and state from "
+    "outside the scenario"
+)
 
 
 class Leak(AssertionError):
@@ -35,25 +42,27 @@ def assert_hidden(scenario: Callable[[SecretT], object], *, secrets: Sequence[Se
     """Run `scenario(secret)` with each secret, and check that `viewer` receives the same bytes every time.
 
     The scenario must create its own simulations. It runs twice with the first secret, to verify that it is deterministic.
+    Afterward, everything that the viewer may read without choosing a parameter is read and compared too. To test a secret that
+    `ctx.random` deals, use seeds as secrets.
 
-    Raises Leak with the first byte that differs. Raises Inconclusive if two secrets are equal, the viewer receives nothing, or
-    the scenario is not deterministic.
+    Raises Leak with the first byte that differs. Raises Inconclusive if two secrets are equal, all lead to the same states, the
+    viewer receives nothing, or the scenario is not deterministic.
     """
     __tracebackhide__ = True
     check_secrets(secrets)
-    worlds = [record(scenario, secret, viewer) for secret in (secrets[0], *secrets)]
+    worlds: list[Recording] = []
+    for secret in (secrets[0], *secrets):
+        worlds.append(next_world(worlds, viewer))
+        with worlds[-1].active():
+            if isinstance(started := scenario(secret), Coroutine):
+                started.close()
+                raise TypeError("a scenario must not be `async`, because simulations are synchronous")
     compare(worlds, secrets)
 
 
-def record(scenario: Callable[[SecretT], object], secret: SecretT, viewer: str | Principal) -> Recording:
-    """Run the scenario once, and return what the viewer received."""
-    __tracebackhide__ = True
-    recording = Recording(str(Principal.parse(str(viewer))))
-    with recording.active():
-        if isinstance(started := scenario(secret), Coroutine):
-            started.close()
-            raise TypeError("a scenario must not be `async`, because simulations are synchronous")
-    return recording
+def next_world(worlds: Sequence[Recording], viewer: str | Principal) -> Recording:
+    """Return the recording for the run that follows these."""
+    return Recording(str(Principal.parse(str(viewer))), worlds[0] if worlds else None)
 
 
 def check_secrets(secrets: Sequence[object]) -> None:
@@ -69,20 +78,66 @@ def check_secrets(secrets: Sequence[object]) -> None:
 def compare(worlds: Sequence[Recording], secrets: Sequence[object]) -> None:
     """Raise Leak or Inconclusive, as `assert_hidden` does. worlds: two runs with the first secret, then one for each other."""
     __tracebackhide__ = True
-    first, again, *others = worlds
+    viewer = worlds[0].viewer
     if not any(world.received for world in worlds):
         raise Inconclusive(
-            f"{first.viewer} received nothing. Create the simulation inside the scenario, and let {first.viewer} watch, read "
-            "or send there"
+            f"{viewer} received nothing. Create the simulation inside the scenario, and let {viewer} watch, read or send there"
         )
+    _check_equal(worlds, secrets, "")
+    _check_equal([_readable(world) for world in worlds], secrets, " by reading after the scenario")
+    _check_secret_matters(worlds)
+
+
+def _check_equal(worlds: Sequence[Recording], secrets: Sequence[object], how: str) -> None:
+    """Raise Leak if the recordings of two secrets differ, or Inconclusive if those of one secret do."""
+    __tracebackhide__ = True
+    first, again, *others = worlds
     if found := difference(first, again, ("first run", "second run")):
-        raise Inconclusive(
-            "the scenario is not deterministic: two runs with the same secret differ. Avoid clocks, random values and state "
-            f"from outside the scenario\n{found}"
-        )
+        raise Inconclusive(f"{NOT_DETERMINISTIC}\n{found}")
     for other, secret in zip(others, secrets[1:], strict=True):
         if found := difference(first, other, (f"with {secrets[0]!r}", f"with {secret!r}")):
-            raise Leak(f"{first.viewer} can distinguish the secret {secrets[0]!r} from {secret!r}\n{found}")
+            raise Leak(f"{first.viewer} can distinguish the secret {secrets[0]!r} from {secret!r}{how}\n{found}")
+
+
+def _readable(world: Recording) -> Recording:
+    """Return a recording of everything that the viewer may read at the end of a run."""
+    found = Recording(world.viewer)
+    found.received = [each for node in world.nodes for each in Reader(node, world.viewer).read_all()]
+    return found
+
+
+def _check_secret_matters(worlds: Sequence[Recording]) -> None:
+    """Raise Inconclusive unless the secret makes a difference in some document, at some time."""
+    __tracebackhide__ = True
+    for contents in (_final_contents, _transient_contents):  # the second replays every history, and is rarely needed
+        first, again, *others = (list(contents(world)) for world in worlds)
+        if first != again:
+            raise Inconclusive(NOT_DETERMINISTIC)
+        if any(other != first for other in others):
+            return
+    raise Inconclusive(
+        "all secrets lead to the same states, so there is nothing to hide. Let the scenario send its secret to a document, and "
+        "check that the document accepts it"
+    )
+
+
+def _final_contents(world: Recording) -> Iterator[object]:
+    """Yield the state of each document at the end of a run."""
+    for node in world.nodes:
+        for document in sorted(node.documents):
+            if (instance := node.document(document).instance) is not None:
+                yield document, instance.dump()
+
+
+def _transient_contents(world: Recording) -> Iterator[object]:
+    """Yield the presence values of a run, and the state and events after each command that had an effect."""
+    yield world.presented
+    for node in world.nodes:
+        for document in sorted(node.documents):
+            with suppress(InvalidRequest):  # the history of a planted document has no beginning
+                for step in steps(node.history(document)):
+                    if step.instance is not None and (step.outcome.changes is not None or step.outcome.emitted):
+                        yield step.instance.dump(), [(event.name, event.body) for event in step.outcome.emitted or ()]
 
 
 def difference(one: Recording, other: Recording, labels: tuple[str, str]) -> str:
@@ -96,7 +151,8 @@ def difference(one: Recording, other: Recording, labels: tuple[str, str]) -> str
     if left is None or right is None or _title(left) != _title(right) or left.parts == right.parts:
         lines.append(("handler", _handlers(present, present, one.viewer)))
         for label, each in zip(labels, (left, right), strict=True):
-            lines.append((label, "nothing" if each is None else f"the {_title(each)}, at {each.time_ms} ms"))
+            at = f", at {each.time_ms} ms" if each is not None and each.time_ms else ""
+            lines.append((label, "nothing" if each is None else f"the {_title(each)}{at}"))
     else:
         part = next(name for name in left.parts if left.parts[name] != right.parts[name])
         both = [left.parts[part], right.parts[part]]
@@ -154,7 +210,10 @@ def _handlers(one: Received, other: Received, viewer: str) -> str:
     after, through = one.after, one.through
     if one.channel == VIEW:  # a full view depends on all commands, so name the one at which the views diverged
         who = Principal.parse(viewer)
-        left, right = views_of(history, who), views_of(other.history(other.document), who)
+        try:
+            left, right = views_of(history, who), views_of(other.history(other.document), who)
+        except InvalidRequest:  # the history of a planted document has no beginning
+            return ""
         equal = [at for at, view in left.items() if at <= through and _same(view, right.get(at))]
         after = max(equal, default=BEGINNING)
         through = min([at for at in left if after < at <= through], default=after)

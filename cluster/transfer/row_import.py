@@ -19,12 +19,13 @@ from cluster.documents.declaration.channels import Parameter
 from cluster.documents.deploy.loader import BundleLoader
 from cluster.documents.execution.program import DocumentProgram
 from cluster.documents.runtime import CONSTRUCT_CHANNEL, Invocation
+from cluster.documents.seeds import SEED_BYTES
 from cluster.documents.state.spellings import read, readable
 from cluster.errors import InvalidName, InvalidPayload, RejectedError
 from cluster.ids import DocumentId, Principal, check_key
 from cluster.shard.apply.answers import failure_of_outcome
 from cluster.shard.apply.imports import check_size
-from cluster.shard.model.entries import SEED_BYTES, CommandKind
+from cluster.shard.model.entries import CommandKind
 from cluster.transfer.batches import Batches, Imported
 from cluster.transfer.calls import Admin, Report, insist
 from cluster.transfer.cells import CellFormat, is_text

@@ -48,7 +48,7 @@ const writes = (viewer) => async (text) => {
 const options = { secrets: ["one", "two"], viewer: "bob@acme" };
 await assert.rejects(assertHidden(writes("bob@acme"), options), /field: +.text.*handler: +write by ann@acme/s);
 await assert.rejects(assertHidden(writes("cat@acme"), options), /bob@acme received nothing/);
-await assertHidden(() => writes("bob@acme")("one"), options);
+await assert.rejects(assertHidden(() => writes("bob@acme")("one"), options), /same states/);
 process.exit(0);
 """
 

@@ -21,6 +21,7 @@ from cluster.documents.runtime import ASKS_MAX_BEFORE_3, READ_BYTES_MAX, Invocat
 from cluster.documents.sandbox.author_types import as_named
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.sandbox.formatting import text_of
+from cluster.documents.seeds import id_seed
 from cluster.documents.state import Refused
 from cluster.documents.state.annotations import json_form
 from cluster.documents.state.errors import is_text_made
@@ -91,7 +92,7 @@ def error_id_of(invocation: Invocation) -> str:
 
 def error_id_at(seed: bytes, index: int) -> str:
     """Return a command's error ID, given its seed and its index in the document."""
-    identity = seed + index.to_bytes(8, "little")
+    identity = id_seed(seed) + index.to_bytes(8, "little")
     return hashlib.blake2b(identity, person=b"moot.error", digest_size=8).hexdigest()
 
 

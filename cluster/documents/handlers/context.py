@@ -38,6 +38,7 @@ from cluster.documents.local_time.cron import standard_form
 from cluster.documents.local_time.zones import ZoneInfo
 from cluster.documents.meter import ITEMS_PER_STEP, METER, charge, charge_items, charge_since, check_affordable, check_newer
 from cluster.documents.runtime import CONSTRUCT_CHANNEL, MISSING_CHANNEL, UPGRADE_CHANNEL, Invocation, ItemId
+from cluster.documents.seeds import id_seed, value_seed
 from cluster.documents.state import Event, OrderedSet, Table
 from cluster.ids import Position, Principal
 
@@ -95,7 +96,7 @@ class Random:
     __slots__ = ("_stream",)
 
     def __init__(self, seed: bytes) -> None:
-        self._stream = Stream(seed, b"moot.random")
+        self._stream = Stream(value_seed(seed), b"moot.random")
 
     def below(self, stop: int) -> int:
         """An integer from 0 to `stop - 1`.
@@ -349,7 +350,7 @@ class Command(FlowCalls):
         """A new version 8 UUID, derived from the command's seed."""
         charge(4)
         if self._ids is None:
-            self._ids = Stream(self._moot_invocation.seed, b"moot.id")
+            self._ids = Stream(value_seed(self._moot_invocation.seed), b"moot.id")
         return _uuid(self._ids)
 
     # Alarms
@@ -631,7 +632,7 @@ Context = Command
 
 def ask_ids(seed: bytes) -> Iterator[str]:
     """Yield the ids of the asks that the command with this seed makes, in order."""
-    stream = Stream(seed, b"moot.ask")
+    stream = Stream(id_seed(seed), b"moot.ask")
     while True:
         yield str(_uuid(stream))
 
@@ -650,7 +651,7 @@ class RowIds(Struct, gc=False):
     def __call__(self) -> int:
         if not self.unused:
             if self.stream is None:
-                self.stream = Stream(self.seed, b"moot.row")
+                self.stream = Stream(id_seed(self.seed), b"moot.row")
             # reversed, because ids are popped from the end
             self.unused = list(unpack(">8Q", self.stream.read(_BLOCK_BYTES)[::-1]))
         return self.unused.pop()

@@ -96,7 +96,6 @@ and send their next commands, simultaneously. Entries are cheap, because they sh
 ENTRY_BYTES_MAX = 4 * 1024 * 1024
 """The maximum payload size of one entry. A larger command gets an entry of its own."""
 
-SEED_BYTES = 32
 SEED_OWN_BYTES = 4
 """The number of trailing bytes in which the seeds of one entry's commands differ."""
 

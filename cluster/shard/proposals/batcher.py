@@ -25,6 +25,7 @@ from msgspec import Struct
 from cluster.documents.canonical_json import SMALL_BYTES
 from cluster.documents.execution.blobs import files_of
 from cluster.documents.runtime import ADDED_CHANNEL, ADOPT_CHANNEL, UPGRADE_CHANNEL, Code, CodeFailure
+from cluster.documents.seeds import SEED_BYTES
 from cluster.documents.state.blob import uploads_in
 from cluster.empty import NO_ENTRIES, NO_ITEMS
 from cluster.errors import (
@@ -62,7 +63,6 @@ from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
 from cluster.shard.model.causes import UNKNOWN, newest
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import (
-    SEED_BYTES,
     COMMANDS_MAX,
     ENTRY_BYTES_MAX,
     RULES,
