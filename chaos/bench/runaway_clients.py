@@ -19,7 +19,8 @@ from cluster.client.client import DOCUMENTS_SERVICE
 from cluster.client.watch import Watch
 from cluster.documents.runtime import ADOPT_CHANNEL, HTTP_CHANNEL
 from cluster.errors import ClusterError
-from cluster.local.local_cluster import HOST, LocalNode
+from cluster.local.local_cluster import LocalNode
+from cluster.local.ports import HOST
 from cluster.session.operations import Kind
 from cluster.v1 import documents_pb2 as wire
 

@@ -388,6 +388,24 @@ class Outbox(Protocol):
         ...
 
 
+class LinkUses(Struct, frozen=True):
+    """The links of a class that must be current before they are used, each as `space.export`.
+
+    access: those that the gate, a policy, a per-viewer view, a GET handler or the delete handler can read.
+    exported: those that an export or its policy can read.
+    export_policies: those that the policy of an export can read.
+    counted: those that can reach an aggregate.
+    """
+
+    access: frozenset[str] = frozenset()
+    exported: frozenset[str] = frozenset()
+    export_policies: frozenset[str] = frozenset()
+    counted: frozenset[str] = frozenset()
+
+
+NO_LINK_USES = LinkUses()
+
+
 class Links(Protocol):
     """One document's subscriptions to the exports of other documents."""
 
@@ -402,6 +420,15 @@ class Links(Protocol):
     @property
     def wakes(self) -> bool:
         """Whether updates call handlers, in which case they are delivered even when the document is not in memory. Constant."""
+        ...
+
+    @property
+    def uses(self) -> LinkUses:
+        """See `Program.link_uses`."""
+        ...
+
+    def has_value(self, source: str) -> bool:
+        """Whether the document has a copy of a source that is not empty."""
         ...
 
     def received(self, source: str) -> object | None:
@@ -961,6 +988,11 @@ class Program(Protocol):
     @property
     def creates_missing(self) -> bool:
         """Whether the class handles MISSING_CHANNEL, which creates a document on first access to a key that never existed."""
+        ...
+
+    @property
+    def link_uses(self) -> LinkUses:
+        """What the class uses its links for."""
         ...
 
     def public_file(self, payload: bytes) -> bytes:

@@ -43,6 +43,7 @@ from cluster.shard.proposals.batcher import Batcher
 from cluster.shard.proposals.cold_storage import ColdStorageQueue
 from cluster.shard.proposals.in_flight import NOTHING_PROPOSED, InflightProposals, Proposed
 from cluster.shard.proposals.leader_tasks import LeaderTasks
+from cluster.shard.proposals.link_guard import LinkGuard
 from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.reads.connections import has_connections
 from cluster.shard.reads.create_on_use import Creations
@@ -109,6 +110,7 @@ class RequestTracker:
         "_ended",
         "_fanout",
         "_in_hand",
+        "_link_guard",
         "_moved_at",
         "_only_commands",
         "_proposals",
@@ -156,6 +158,7 @@ class RequestTracker:
         """
         self._reads = WaitingReads(reader.waiting_watches)
         self._creations: Creations | None = None
+        self._link_guard: LinkGuard | None = None
         self.clock = clock
         self.leader_tasks: LeaderTasks | None = None
         self.led_term: Term | None = None
@@ -180,6 +183,7 @@ class RequestTracker:
             (leader_tasks is None or leader_tasks.at_rest)
             and (admission is None or admission.at_rest)
             and not self._batcher.cache.touched
+            and self._batcher.cache.freshness is None
             and self._asks is None
             and self.cold_storage is None
             and self._reader.connections is None
@@ -205,7 +209,7 @@ class RequestTracker:
     def deadline_ms(self) -> float:
         """The next deadline of connection tracking, the leader's tasks or admission control, on this node's clock.
 
-        It is infinite while nothing can be proposed.
+        While nothing can be proposed, only the deadline of link freshness counts.
         """
         deadline_ms = self._reader.connections.deadline_ms if self._reader.connections is not None else math.inf
         if self.leader_tasks is not None:
@@ -214,8 +218,9 @@ class RequestTracker:
             deadline_ms = min(deadline_ms, self._admission.deadline_ms)
         replica = self._replica
         if deadline_ms == math.inf or self._entries_in_flight or not (replica.serves and replica.health.may_propose):
-            return math.inf
-        return deadline_ms
+            deadline_ms = math.inf
+        guard = self._get_link_guard()
+        return deadline_ms if guard is None else min(deadline_ms, guard.deadline_ms)
 
     @property
     def watched(self) -> bool:
@@ -226,6 +231,7 @@ class RequestTracker:
         connecting = self._reader.connections is not None and self._reader.connections.awaited
         totals = self._batcher.cache.totals
         asked = totals is not None and totals.stands
+        asked = asked or self.awaits_links
         return bool(len(self._fanout) or len(self._reads) or creating or connecting or asked or self.cold_storage)
 
     @property
@@ -233,7 +239,8 @@ class RequestTracker:
         """Whether queued commands, or reads whose lease had expired, can proceed now."""
         waits = self._arrived or self._upgrades_wait or self._index_unread or self.has_connection_news or self._has_news
         waits = waits or self._cold_storage_waits or self._has_turn
-        return bool(waits and not self._entries_in_flight) or self._reads.unasked
+        guard = self._get_link_guard()
+        return bool(waits and not self._entries_in_flight) or self._reads.unasked or (guard is not None and guard.urgent)
 
     @property
     def has_connection_news(self) -> bool:
@@ -310,7 +317,7 @@ class RequestTracker:
         """Reject commands until the next call to `lead`, because leadership has ended or a new term has started."""
         self.led_term = None
         self._reader.term = 0
-        self.leader_tasks = None
+        self.leader_tasks = self._batcher.cache.freshness = None
 
     # -- arrival -----------------------------------------------------------------------------------------------------
 
@@ -374,6 +381,8 @@ class RequestTracker:
         time_ms = self.clock.read(now_ms, wall_ms)
         something_due = False
         if not self._proposes_nothing:
+            if (guard := self._get_link_guard()) is not None:
+                self._try_again(guard.step(now_ms, turn))
             if self._admission is not None:
                 self._admission.wake(now_ms)
             if self._asks is not None and self._asks.due_ms <= time_ms:
@@ -473,14 +482,15 @@ class RequestTracker:
             elif self._replica.health.may_read:
                 unanswered = Unanswered()
                 self._reader.run(stream, operation, turn, now_ms, unanswered)
-                self._await_records(unanswered.shelved, turn)
-                self._defer_reads(unanswered.deferred, turn)
+                self._keep_waiting(unanswered, turn)
             else:
                 refuse(stream, operation, Unavailable("this replica's state is damaged", retry_after_ms=100), turn)
         elif not self._replica.serves:
             refuse(stream, operation, self._not_leader(), turn)
         elif operation.kind == Kind.PRESENT or (operation.kind == Kind.UPLOAD and operation.offset >= 0):
-            self._reader.run(stream, operation, turn, now_ms, Unanswered())
+            unanswered = Unanswered()
+            self._reader.run(stream, operation, turn, now_ms, unanswered)
+            self._keep_waiting(unanswered, turn)
         elif operation.kind == Kind.QUERY and operation.waits and 0 < operation.known_term == self.led_term:
             operation.last_change = SOON  # the client's result is from this term, so the response cannot be older
             self._reads.add_confirmed([(stream, operation)])
@@ -558,6 +568,7 @@ class RequestTracker:
         if shelving:  # last, so that a command for one of its documents cancels the offload instead of meeting the stub
             entries.append(self._batcher.entry_of(shelving, time_ms))
         self._await_records(made.shelved, turn)
+        self._await_links(made.unconfirmed, turn)
         admission = self._get_admission() if made.waiting or made.jobs_left else self._admission
         if admission is not None and (made.left or made.waiting or made.jobs_left or jobs):
             admission.put_back(made.left, now_ms, made.jobs_left)
@@ -776,7 +787,7 @@ class RequestTracker:
         cache, upgrades = self._batcher.cache, self._batcher.upgrades
         shared = self._shared
         alarms = Alarms(cache, shared.metadata, self._batcher.programs, shared.usage, self._fanout, upgrades, self._backlog)
-        return LeaderTasks(cache, self._replica.raft.term, alarms)
+        return LeaderTasks(cache, self._replica.raft.term, shared.metadata, alarms)
 
     def _note(self, live: LiveDocument, leader_tasks: LeaderTasks, turn: ReadyBuilder) -> None:
         """Schedule any background work for a document that was used or changed."""
@@ -784,6 +795,32 @@ class RequestTracker:
         if live.instance is not None and live.instance.connections is not None:
             self._fanout.end_unheard(live.id, turn)
             self._reader.get_connections().changed(live)
+
+    # -- links -------------------------------------------------------------------------------------------------------
+
+    @property
+    def awaits_links(self) -> bool:
+        """Whether operations are waiting for their documents' links."""
+        return self._link_guard is not None and len(self._link_guard.waiting) > 0
+
+    def _get_link_guard(self) -> LinkGuard | None:
+        """Return the guard of this leader's links, creating it once a document's links have been used."""
+        cache = self._batcher.cache
+        if cache.freshness is None or self.leader_tasks is None:
+            return None
+        if self._link_guard is None:
+            self._link_guard = LinkGuard(cache, self._fanout, self.leader_tasks, self._reader.waiting_watches)
+        return self._link_guard
+
+    def _await_links(self, unconfirmed: list[Waiting], turn: ReadyBuilder) -> None:
+        """Queue operations until their documents' links are confirmed."""
+        for stream, operation in unconfirmed:
+            try:
+                if not self._replica.serves or (guard := self._get_link_guard()) is None:
+                    raise self._refusal() or self._not_leader()
+                guard.wait(stream, operation)
+            except ClusterError as error:
+                refuse(stream, operation, error, turn)
 
     # -- cold documents ----------------------------------------------------------------------------------------------
 
@@ -1093,6 +1130,7 @@ class RequestTracker:
         if unanswered.outdated:
             self._reads.hold(unanswered.outdated)
         self._await_records(unanswered.shelved, turn)
+        self._await_links(unanswered.unconfirmed, turn)
         if unanswered.missing:
             self._create_missing(unanswered.missing, turn)
 
@@ -1143,6 +1181,9 @@ class RequestTracker:
         self._batcher.reset()
         self._proposals.lose(turn)
         self._proposals.permits = None
+        if self._link_guard is not None:
+            redirect(self._link_guard.waiting.release_all(), self._replica.leader_node or "", turn)
+        self._link_guard = self._batcher.cache.freshness = None
         if self.leader_tasks is not None:
             self.leader_tasks = self._new_leader_tasks()  # it is still the leader, and may serve again
         if self._asks is not None:

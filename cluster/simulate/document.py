@@ -62,6 +62,7 @@ from cluster.replay.timeline import end, views_of
 from cluster.replay.verify import Verdict, instance_in, replay
 from cluster.session.failures import error_of
 from cluster.session.operations import Counted, Failure, FeedChange, Found, Kind, Reply
+from cluster.shard.model.link_freshness import GRACE_MS
 from cluster.shard.system.spaces import version_stands
 from cluster.simulate.connection import Arguments, Connection, Screen
 from cluster.simulate.http import Http
@@ -234,7 +235,7 @@ class Simulation:
 
     def part(self, other: Simulation) -> None:
         """Simulate a network partition between this document and `other` until `join` is called. Both keep running."""
-        self._node.partition.part(self.document, other.document)
+        self._node.part(self.document, other.document)
 
     def join(self) -> None:
         """Heal all partitions that involve this document, and deliver the delayed messages."""
@@ -594,6 +595,8 @@ class Visitor:
         """
         screen = self._connection.watch(sent_values.encode_arguments(arguments or {}))
         self._simulation.settle()
+        if self._simulation.node.awaits_links:
+            self._simulation.advance(timedelta(milliseconds=GRACE_MS))
         if screen.ended is not None:
             raise screen.ended
         return screen
@@ -641,7 +644,8 @@ class Visitor:
             wake_ms = self._connection.wake_at_ms
             if wake_ms is None:
                 raise Unavailable(f"{self.who} has no connection")
-            self._simulation.advance_to(EPOCH + timedelta(milliseconds=wake_ms + 1))
+            until_ms = min(wake_ms + 1, self._simulation.node.now_ms + GRACE_MS)  # the reply may be waiting for a link
+            self._simulation.advance_to(EPOCH + timedelta(milliseconds=until_ms))
         return reply
 
 

@@ -1,7 +1,8 @@
 """Simulates network partitions between the documents of a simulated cluster.
 
 Requests and responses between partitioned documents are held back, including those in flight, and are delivered in order when
-the partition heals. Requests to a space whose code is not deployed yet are held back too.
+the partition heals. Requests to a space whose code is not deployed yet are held back too. As on a real node, a link
+across a partition loses its confirmation, and regains it when the partition heals.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import msgspec
 from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Delta, Kind, Operation, Reply
 from cluster.shard.model.entries import SUBSCRIBER
-from cluster.shard.reads.subscribers import FollowOrder
+from cluster.shard.reads.subscribers import FollowOrder, interruption
 
 Pair = frozenset[DocumentId]
 
@@ -33,6 +34,8 @@ class Partition:
         """The two documents involved in each unfinished operation, by stream and operation id."""
         self._watches: set[tuple[int, int]] = set()
         """The operations that are watches, which continue after their first response."""
+        self._latest: dict[tuple[int, int], Delta] = {}
+        """The last update that each watch has delivered."""
         self._waiting: list[tuple[int, Reply | Delta]] = []
 
     def part(self, one: DocumentId, other: DocumentId) -> None:
@@ -42,6 +45,12 @@ class Partition:
     def isolate(self, document: DocumentId) -> None:
         """Partition a document from all others."""
         self._alone.add(document)
+
+    def interrupt(self) -> list[tuple[int, list[Reply | Delta]]]:
+        """Interrupt the watches that cross a partition, and return the notices for their streams."""
+        cut = [watch for watch in self._latest if self._is_apart(self._about[watch])]
+        self._waiting[:0] = [(stream, self._latest.pop((stream, watch))) for stream, watch in cut]
+        return [(stream, [interruption(watch)]) for stream, watch in cut]
 
     def join(self, document: DocumentId) -> None:
         """Heal all partitions that involve a document."""
@@ -55,6 +64,7 @@ class Partition:
         """Split outgoing operations into those that can be sent now and those that must wait."""
         for operation in operations:
             self._about[stream, operation.id] = frozenset((_sender(operation), DocumentId(operation.space, operation.key)))
+            self._latest.pop((stream, operation.id), None)
             (self._watches.add if operation.kind == Kind.WATCH else self._watches.discard)((stream, operation.id))
         apart = [self._is_apart(self._about[stream, operation.id]) for operation in operations]
         self.wanted |= self.offered & {each.space for each, waits in zip(operations, apart, strict=True) if not waits}
@@ -73,6 +83,9 @@ class Partition:
             if event.failure is not None or operation not in self._watches:
                 self._about.pop(operation, None)
                 self._watches.discard(operation)
+                self._latest.pop(operation, None)
+            elif isinstance(event, Delta):
+                self._latest[operation] = event
         return passes
 
     def take_waiting(self) -> list[tuple[int, list[Reply | Delta]]]:

@@ -13,6 +13,7 @@ import msgspec
 
 from cluster.documents.runtime import (
     DELETE_CHANNEL,
+    NO_LINK_USES,
     Code,
     CodeFailure,
     Instance,
@@ -58,6 +59,7 @@ class TallyProgram:
 
     aggregates = NO_ENTRIES
     answers = AnswerRedactor()
+    link_uses = NO_LINK_USES
 
     @property
     def creates_missing(self) -> bool:

@@ -9,8 +9,10 @@ import msgspec
 import pytest
 
 from cluster.documents.handlers.links import Update
+from cluster.documents.runtime import NO_LINK_USES
 from cluster.ids import DocumentId, Principal
 from cluster.session.operations import Delta, Kind
+from cluster.shard.model.link_freshness import LinkFreshness
 from cluster.shard.proposals import links as proposals
 from cluster.shard.proposals.links import HOPS_AT_ONCE, LATER_MS, OPENED_AT_ONCE, PAUSE_MS, Links, pause_after
 from tests.documents.handlers.test_links import SOURCE, Linked
@@ -21,6 +23,12 @@ class Memory(dict[tuple[str, str], Any]):
 
     held = recovered = ()
     observer = SimpleNamespace(report_read_failures=lambda live, who: None)
+
+    def __init__(self) -> None:
+        self.freshness = LinkFreshness()
+
+    def get_freshness(self) -> LinkFreshness:
+        return self.freshness
 
     def living(self) -> list[Any]:
         return list(self.values())
@@ -44,6 +52,7 @@ class Memory(dict[tuple[str, str], Any]):
 
     def add(self, key: str, *sources: str) -> Any:
         links = SimpleNamespace(wanted=dict.fromkeys(sources), lacks=lambda payload: True, wakes=False)
+        links.uses, links.has_value = NO_LINK_USES, lambda source: False
         instance = SimpleNamespace(links=links)
         live = SimpleNamespace(
             id=DocumentId("room", key), epoch=1, upgraded_index=0, frozen="", code_hash=b"", instance=instance

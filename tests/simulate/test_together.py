@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 import pytest
 
 from chaos.sim.documents.mirror import Echo, Mirror
-from cluster.errors import DocumentFrozen
+from cluster.errors import DocumentFrozen, PermissionDenied, Unavailable
 from cluster.simulate import Screen, Simulation, Visitor
+from tests.simulate.desk import Org, Ticket
 from tests.simulate.mutual import Buyer, Stall
 from tests.simulate.scales import Display, Lettered, Scales
 
@@ -106,3 +109,28 @@ def test_two_classes_link_to_each_other() -> None:
     screen = stall.visitor("bo@acme").watch()
     stall.visitor("bo@acme").ask(price=80, buyer="ann")
     assert screen.view["offered"] == 40
+
+
+def test_a_gate_that_reads_a_link_fails_closed_during_a_partition() -> None:
+    org = Org.simulate(key="acme")
+    org.visitor("boss@acme").employ(agents=["al@acme"])
+    ticket = org.beside(Ticket, by="cy@customers")
+    agent = ticket.visitor("al@acme")
+    for agents in (["al@acme"], []):
+        ticket.part(org)
+        org.visitor("boss@acme").employ(agents=agents)
+        org.advance(timedelta(seconds=1))
+        with pytest.raises(Unavailable):
+            agent.view()
+        ticket.join()
+        assert not agents or agent.view() == {"subject": "Printer"}
+    with pytest.raises(PermissionDenied):
+        agent.view()
+
+
+def test_a_gate_continues_with_an_empty_link_if_its_source_does_not_answer() -> None:
+    org = Org.simulate(key="acme")
+    ticket = org.beside(Ticket, by=None)
+    ticket.part(org)
+    ticket.visitor("cy@customers").create()
+    assert ticket.visitor("cy@customers").watch().view == {"subject": "Printer"}

@@ -44,8 +44,11 @@ from cluster.ids import SYSTEM_SHARD, NodeId, Position, ShardId
 from cluster.session.failures import failure_of
 from cluster.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency, Delta, Failure, Kind, Operation, Reply
 from cluster.shard.messages.ready import crowds_of
+from cluster.shard.model.entries import SUBSCRIBER
 from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES
+from cluster.shard.reads.subscribers import interruption
 from cluster.shard.refusals import failure_for_clients
+from cluster.shard.replica import ShardReplica
 
 WATCHES_PER_STREAM_MAX = 10_000
 WATCHES_SERVED_AT_ONCE = 256
@@ -143,7 +146,7 @@ class Streams:
         self._by_shard: dict[ShardId, dict[tuple[int, int], Watch]] = {}
         self._presence = PresenceForwarder(routes.forward)
         self._schedule = context.schedule
-        self._failover = WatchFailover(context.schedule)
+        self._failover = WatchFailover(context.schedule, self._interrupted)
         self._crowds = WatchMultiplexer()
         self._ticked_ms = 0.0
         self._touched: dict[int, None] = {}
@@ -261,12 +264,12 @@ class Streams:
     def _reads(self, shard: ShardId, operation: Operation) -> bool:
         """Return whether the local replica can serve a read.
 
-        Only a leader can load a cold document, or determine whether the document at a position is missing or merely not
-        replicated yet.
+        Only a leader can load a cold document, confirm the links that decide on access, or determine whether the document at a
+        position is missing or merely not replicated yet.
         """
         replica = self._replicas.get(shard)
         try:
-            if replica is None or not replica.is_member or replica.health.failed:
+            if replica is None or not replica.is_member or replica.health.failed or self._uses_links(replica, operation):
                 return False
             if operation.consistency == Consistency.AT_LEAST:
                 position = Position(operation.epoch, operation.index)  # followers lag slightly behind the leader
@@ -274,6 +277,17 @@ class Streams:
             return not replica.cache.is_shelved(operation.space, operation.key)
         except StorageDamaged:
             return True  # the read will report the corruption
+
+    def _uses_links(self, replica: ShardReplica, operation: Operation) -> bool:
+        """Return whether links decide on access to a document. If this guess is wrong, the failed read loads the document."""
+        live = replica.cache.peek(operation.space, operation.key)
+        if live is not None:
+            links = None if live.instance is None else live.instance.links
+            return links is not None and bool(links.uses.access)
+        try:
+            return bool(self._programs.get(self._metadata.code_for(operation.space, operation.key)).link_uses.access)
+        except ClusterError:
+            return False
 
     def submit_to(self, number: int, shard: ShardId, operation: Operation, now_ms: float) -> None:
         """Send an operation to the leader of `shard`, regardless of its key."""
@@ -497,8 +511,7 @@ class Streams:
                 stream.out_replies.append(reply)
             return
         if reply.failure.reason in _RETRY_REASONS:
-            shed = reply.failure.reason == Overloaded.reason
-            self._failover.add(number, watch, now_ms, reply.failure.retry_after_ms if shed else 0)
+            self._failover.add(number, watch, now_ms, reply.failure.retry_after_ms)
         elif reply.failure.reason == InvalidArguments.reason and watch.outdated_requests:
             watch.outdated_requests -= 1
             self._failover.add(number, watch, now_ms)
@@ -572,6 +585,11 @@ class Streams:
             unanswered = stream.watches.get(identifier) if stream is not None else None
             if unanswered is not None:
                 self._failover.add(number, unanswered, now_ms)
+
+    def _interrupted(self, number: int, watch: Watch) -> None:
+        """Tell the task that follows a link that it may be missing updates."""
+        if watch.operation.principal == SUBSCRIBER:
+            self.tell(number, interruption(watch.operation.id))
 
     def _is_served(self, shard: ShardId) -> bool:
         """Return whether a watch on this shard can be opened now, or its client can be redirected to another gateway."""

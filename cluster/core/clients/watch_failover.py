@@ -31,11 +31,13 @@ class WatchFailover:
     Invariant: a watch is queued at most once, and its `node` is None while it is queued.
 
     schedule: used to wake the background tasks when the queue's deadline changes.
+    on_lost: called with the stream number when a watch loses the node that served it.
     """
 
-    __slots__ = ("_leaderless", "_look_ms", "_map", "_overdue_look_ms", "_queue", "_schedule", "_shed")
+    __slots__ = ("_leaderless", "_look_ms", "_map", "_on_lost", "_overdue_look_ms", "_queue", "_schedule", "_shed")
 
-    def __init__(self, schedule: Schedule) -> None:
+    def __init__(self, schedule: Schedule, on_lost: Callable[[int, Watch], None] = lambda number, watch: None) -> None:
+        self._on_lost = on_lost
         self._schedule = schedule
         self._queue: OrderedDict[Key, Watch] = OrderedDict()
         """Watches in retry order. A plain dict would have to skip all removed entries to find its first one."""
@@ -48,8 +50,7 @@ class WatchFailover:
 
     def add(self, number: int, watch: Watch, now_ms: float, retry_after_ms: int = 0) -> None:
         """Schedule a watch to be reopened after a short delay, or after a longer one if its leader is overloaded."""
-        self.drop(number, watch)
-        watch.node = None
+        self._detach(number, watch)
         queue, delay_ms = (self._shed, SHED_RETRY_MS) if retry_after_ms >= SHED_RETRY_MS else (self._queue, WATCH_RETRY_MS)
         watch.retry_ms = now_ms + delay_ms
         queue[(number, watch.operation.id)] = watch
@@ -57,12 +58,17 @@ class WatchFailover:
 
     def await_leader(self, number: int, watch: Watch, now_ms: float) -> None:
         """Schedule a watch to be reopened once its shard has a leader."""
-        self.drop(number, watch)
-        watch.node = None
+        self._detach(number, watch)
         if not self._leaderless:
             self._look_ms = now_ms + WATCH_RETRY_MS
             self._schedule.parts_called = True
         self._leaderless.setdefault(watch.shard, {})[(number, watch.operation.id)] = watch
+
+    def _detach(self, number: int, watch: Watch) -> None:
+        self.drop(number, watch)
+        if watch.node is not None:
+            watch.node = None
+            self._on_lost(number, watch)
 
     def drop(self, number: int, watch: Watch) -> None:
         """Remove a watch if it is queued."""

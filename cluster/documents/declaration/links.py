@@ -92,6 +92,11 @@ class Linked:
         self.steps = link.steps
         self.handler: Channel | None = None
 
+    @property
+    def keys(self) -> Callable[[Any], Any]:
+        """The author's function that selects the sources."""
+        return self._link.keys
+
     def is_of(self, link: object) -> bool:
         """Whether this descriptor was created from `link`."""
         return self._link is link

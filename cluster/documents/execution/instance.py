@@ -39,7 +39,7 @@ from cluster.documents.handlers.connections import DocumentConnections, do_nothi
 from cluster.documents.handlers.context import Command, RowIds
 from cluster.documents.handlers.debts import debts_of, lost_with
 from cluster.documents.handlers.flows import DocumentFlows
-from cluster.documents.handlers.links import DocumentLinks
+from cluster.documents.handlers.links import SPARE_BYTES, DocumentLinks
 from cluster.documents.handlers.outbox import (
     ANSWER_BYTES_MAX,
     OUTBOX_FIELD,
@@ -137,6 +137,7 @@ class Trigger:
     unheard: a function that adds a report for operators to the command's outcome. It is set when no handler receives the result
     of a sent message, or when no handler can act on that result.
     postpone: called instead of `consume` if the handler failed because undelivered messages fill the outbox.
+    spare_bytes: how far the command may take the document beyond its size limit.
     """
 
     id: str
@@ -148,6 +149,7 @@ class Trigger:
     answer_bytes_max: int = 0
     unheard: Callable[[Outcome], Outcome] | None = None
     postpone: Callable[[], None] | None = None
+    spare_bytes: int = 0
 
     @property
     def tells_refusal(self) -> bool:
@@ -223,7 +225,8 @@ class DocumentInstance:
         self._gate = None if declaration.gate is anyone else declaration.gate
         self._command_gate = None if declaration.command_gate is anyone else declaration.command_gate
         self._evaluator = Evaluator(declaration, settings, self._document, self._root, journal, str(document), program.files)
-        self.links = DocumentLinks(self._root, self._evaluator, declaration.links) if declaration.links else None
+        links = declaration.links
+        self.links = DocumentLinks(self._root, self._evaluator, links, program.link_uses) if links else None
         """See runtime.Instance."""
         others = (
             declaration.events or declaration.presence or declaration.links or declaration.exports or declaration.routes.all
@@ -430,9 +433,10 @@ class DocumentInstance:
         self._caused = (invocation.index, update.hops + 1)
         trigger = Trigger(update.key, partial(self.links.take, update, invocation.index))
         handlers = self.links.handlers(update.link)
-        outcome = self.run_channel(_one_of(handlers), invocation, trigger)
+        storing = Trigger(update.key, trigger.consume, spare_bytes=SPARE_BYTES if update.overdraws is True else 0)
+        outcome = self.run_channel(_one_of(handlers), invocation, trigger if handlers else storing)
         if outcome.code is not _OK and handlers:
-            taken = self.run_channel(_TAKES_UPDATES, invocation, trigger)
+            taken = self.run_channel(_TAKES_UPDATES, invocation, storing)
             outcome.steps += taken.steps
             outcome.writes, outcome.changes, outcome.change_bytes = taken.writes, taken.changes, taken.change_bytes
         return outcome
@@ -707,8 +711,9 @@ class DocumentInstance:
         """Run the handler and return its answer in canonical form."""
         journal = self._journal
         cause = refused = ""
-        answer_bytes_max = settings.answer_bytes_max
+        answer_bytes_max, state_bytes_max = settings.answer_bytes_max, settings.state_bytes_max
         if trigger is not None:
+            state_bytes_max += trigger.spare_bytes
             trigger.consume()
             cause, refused = trigger.id, trigger.refused
             answer_bytes_max = trigger.answer_bytes_max or answer_bytes_max
@@ -727,7 +732,7 @@ class DocumentInstance:
                 raise _NotAdmitted(denied)
         if self._blobs is not None:
             self._blobs.settle()
-        if journal.size > settings.state_bytes_max and journal.size > journal.size_before:
+        if journal.size > state_bytes_max and journal.size > journal.size_before:
             METER.exhaust("state")
         kind = channel.result
         if kind is None:

@@ -20,6 +20,7 @@ from cluster.documents.declaration.aggregates import AggregateDeclaration
 from cluster.documents.declaration.channels import NO_CONTEXT, Adding, Channel
 from cluster.documents.declaration.declaration import NO_CONSTRUCT, Declaration
 from cluster.documents.declaration.document import excludes
+from cluster.documents.declaration.link_uses import link_uses
 from cluster.documents.declaration.schema import document_schema
 from cluster.documents.execution import upgrades
 from cluster.documents.execution.instance import DocumentInstance
@@ -59,7 +60,18 @@ class DocumentProgram:
     answers: see `runtime.Program`.
     """
 
-    __slots__ = ("__weakref__", "_code_hash", "_settings", "answers", "declaration", "files", "namespace", "owner", "places")
+    __slots__ = (
+        "__weakref__",
+        "_code_hash",
+        "_settings",
+        "answers",
+        "declaration",
+        "files",
+        "link_uses",
+        "namespace",
+        "owner",
+        "places",
+    )
 
     def __init__(
         self,
@@ -81,6 +93,8 @@ class DocumentProgram:
         self.declaration = declaration
         self.namespace = namespace
         self.owner = owner
+        self.link_uses = link_uses(declaration)
+        """See runtime.Program."""
         self.answers = answer_redactor(declaration, lambda: self.classes.values())
 
     @property

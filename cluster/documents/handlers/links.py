@@ -17,7 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
-from msgspec import Raw, Struct
+from msgspec import UNSET, Raw, Struct, UnsetType
 
 from cluster.documents.meter import charge, charge_items
 from cluster.documents.state import Dict, FieldSpec, Record, StateRoot, field_spec
@@ -26,6 +26,7 @@ from cluster.errors import InvalidPayload, NotArmed
 if TYPE_CHECKING:
     from cluster.documents.declaration.channels import Channel
     from cluster.documents.declaration.links import Linked
+    from cluster.documents.runtime import LinkUses
     from cluster.documents.views.evaluator import Evaluator
 
 LINKS_FIELD: Final = "-links"
@@ -36,6 +37,8 @@ KEYS_MAX: Final = 256
 """The maximum number of keys that `links` may select."""
 KEYS_STEPS_MAX: Final = 10_000
 """The step budget for computing the keys of a link."""
+SPARE_BYTES: Final = 1024 * 1024
+"""How far updates may take a document beyond its size limit. A full document would otherwise keep admitting by an old copy."""
 
 
 class Received(Record):
@@ -59,6 +62,8 @@ class Update(Struct, frozen=True):
     epoch, index: the source's position.
     hops: the length of the chain of link updates that caused this update.
     present: whether the source exports a value.
+    doubt: set if the value may rest on a stale link (`cluster.shard.model.link_freshness`). Applying the update ignores it.
+    overdraws: whether the update may use `SPARE_BYTES`. Leaders set it from log version 5 on.
     """
 
     link: str
@@ -67,6 +72,8 @@ class Update(Struct, frozen=True):
     hops: int = 0
     present: bool = False
     value: Raw = Raw(b"null")
+    doubt: int | UnsetType = UNSET
+    overdraws: bool | UnsetType = UNSET
 
     @property
     def key(self) -> str:
@@ -94,9 +101,11 @@ def link_fields(*, told: bool) -> dict[str, FieldSpec]:
 class DocumentLinks:
     """The subscriptions of one document to the exports of others, and their latest values. Implements `runtime.Links`."""
 
-    __slots__ = ("_evaluator", "_links", "_revision", "_root", "_wanted", "wakes")
+    __slots__ = ("_evaluator", "_links", "_revision", "_root", "_wanted", "uses", "wakes")
 
-    def __init__(self, root: StateRoot, evaluator: Evaluator, links: tuple[Linked, ...]) -> None:
+    def __init__(self, root: StateRoot, evaluator: Evaluator, links: tuple[Linked, ...], uses: LinkUses) -> None:
+        self.uses = uses
+        """See runtime.Links."""
         self._root = root
         self._evaluator = evaluator
         self._links = links
@@ -114,6 +123,11 @@ class DocumentLinks:
     def received(self, source: str) -> Received | None:
         """Return the latest value from a source, for operators."""
         return self._received.get(source)
+
+    def has_value(self, source: str) -> bool:
+        """See runtime.Links."""
+        received = self._received.get(source)
+        return received is not None and bool(received.value)
 
     def misfit(self, source: str) -> str:
         """Explain to operators why the document cannot decode the latest value from a source. Empty if it can."""

@@ -53,6 +53,7 @@ class Rules(NamedTuple):
     knows_guests: code in bundle formats that predate guests denies their commands.
     cuts_batches: once a command has exhausted its steps, the entry's later messages to that document are rejected for a retry.
     awaits_debts: a document does not expire while it owes an answer, an undo or a message.
+    overdraws: leaders may log link updates that take a document beyond its size limit.
     """
 
     keeps_keys: bool = True
@@ -73,9 +74,10 @@ class Rules(NamedTuple):
     knows_guests: bool = True
     cuts_batches: bool = True
     awaits_debts: bool = True
+    overdraws: bool = True
 
 
-_RULES_4 = Rules(cuts_batches=False, awaits_debts=False)
+_RULES_4 = Rules(cuts_batches=False, awaits_debts=False, overdraws=False)
 _RULES_3 = _RULES_4._replace(
     keeps_split_plans=False, isolates=False, imports=False, heals=False, purges=False, pins=False, knows_guests=False
 )

@@ -77,6 +77,7 @@ from cluster.shard.model.entries import (
 )
 from cluster.shard.model.failures import HandlerFailure, record_failure, settle_reads
 from cluster.shard.model.floors import Floor
+from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.traces import Traces
@@ -110,6 +111,8 @@ _NEED_FLOOR = _CREATES | {CommandKind.PURGE}
 _SEND, _UPGRADE = Kind.SEND.value, int(CommandKind.UPGRADE)
 _URGENT = _FREE | {CommandKind.UPGRADE, CommandKind.DELETE}
 """The kinds that can end a document's slow views, and therefore do not wait for them."""
+_GATED = frozenset((CommandKind.SEND, CommandKind.DELETE, CommandKind.DELIVER))
+"""The requested kinds that a document's gate and policies decide on."""
 _NAMES_FILES = frozenset((CommandKind.SEND, CommandKind.CREATE))
 _OF_STATE = (PermissionDenied, AskClosed)
 """Rejections that depend on the document's state, which the client's own earlier commands may change."""
@@ -122,6 +125,7 @@ class Made(Struct):
     refused: operations that are invalid according to this replica's state. If this replica has been deposed, its state may be
     stale, so `refusal_of` rejects them only after leadership is confirmed.
     shelved: operations that must wait for a cold document to be loaded.
+    unconfirmed: operations that must wait for their document's links to be confirmed.
     left, jobs_left: operations and background commands that are deferred to the next call, to limit the duration of this call.
     waiting: those that got no permit.
     """
@@ -129,6 +133,7 @@ class Made(Struct):
     entries: list[tuple[bytes, list[Origin], list[LogCommand]]] = []
     refused: list[Waiting] = []
     shelved: list[Waiting] = []
+    unconfirmed: list[Waiting] = []
     left: list[tuple[StreamKey, list[Operation]]] = []
     jobs_left: list[Job] = []
     waiting: list[tuple[StreamKey, Operation | Job, Wait]] = []
@@ -433,6 +438,10 @@ class Batcher:
                     continue
                 except StorageError:
                     raise  # the storage engine failed, so the node must stop
+                except Unconfirmed:
+                    made.unconfirmed.append((stream, operation))
+                    full = full or enough()
+                    continue
                 except Shelved:
                     made.shelved.append((stream, operation))
                     continue
@@ -636,7 +645,12 @@ class Batcher:
             self.cache.check_owned(*name)
         asked = KINDS[kind].asked
         assert asked is not None, "clients can request this command kind"
+        live = self.cache.find(*name) if kind in _GATED else None
+        if live is not None:
+            self.cache.check_links(live)
         draft = asked[1](self, operation)
+        if live is not None and draft.code_hash != live.code_hash:
+            self._check_links_after_upgrade(live, draft.code_hash)
         command = LogCommand(
             kind,
             operation.space,
@@ -656,6 +670,11 @@ class Batcher:
             self._deleting = self._deleting or {}
             self._deleting[name] = None
         return command
+
+    def _check_links_after_upgrade(self, live: LiveDocument, code_hash: bytes) -> None:
+        """Like `DocumentCache.check_links`, for newer code, whose gate may read links that the document's own does not."""
+        if code_hash and (prefixes := self._shared.programs.get(code_hash).link_uses.access):
+            self.cache.get_freshness().check(live, prefixes)
 
     def _check_files(self, command: LogCommand) -> None:
         """Validate the files that a message, fork or import references. Propagates errors from `UploadedFiles`."""
@@ -747,7 +766,7 @@ class Batcher:
         """
         if operation.kind == Kind.ANSWER and isinstance(error, InvalidPayload) and not self._is_asked(operation):
             return AskClosed(f"this document has no open ask for {operation.principal}")
-        if operation.kind != _SEND or isinstance(error, (PermissionDenied, UnknownDocument)):
+        if operation.kind != _SEND or isinstance(error, (PermissionDenied, UnknownDocument, Unconfirmed)):
             return error
         name = (operation.space, operation.key)
         live = self.cache.find(*name)

@@ -18,17 +18,16 @@ from typing import Final
 
 from cluster.errors import Overloaded
 from cluster.ids import Name
-from cluster.session.operations import Kind, Operation
+from cluster.session.operations import Operation
 from cluster.shard.apply.shelving import SHELVES
 from cluster.shard.messages.ready import StreamKey
 from cluster.shard.model.entries import COMMANDS_MAX, ENTRY_BYTES_MAX, CommandKind, LogCommand
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.proposals.waiting_operations import WaitingOperations
 from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
 
 WAITING_MAX: Final = 1_024
 """The maximum number of operations per shard that wait for cold documents."""
-WAITING_BYTES_MAX: Final = 16 * 1024 * 1024
-"""The maximum total size of their payloads."""
 
 
 class ColdStorageQueue:
@@ -40,34 +39,26 @@ class ColdStorageQueue:
     commands: the commands to propose next.
     """
 
-    __slots__ = ("_bytes", "_cache", "_coming", "_count", "_waiting", "_watches", "commands")
+    __slots__ = ("_cache", "_coming", "_waiting", "commands")
 
     def __init__(self, cache: DocumentCache, watches: WaitingWatches) -> None:
         self._cache = cache
-        self._watches = watches
-        self._waiting: dict[Name, list[Waiting]] = {}
-        self._count = 0
-        self._bytes = 0
+        self._waiting = WaitingOperations(watches, WAITING_MAX)
         self._coming: set[Name] = set()
         """Documents whose reload command is in flight."""
         self.commands: list[LogCommand] = []
 
     def __len__(self) -> int:
-        return self._count
+        return len(self._waiting)
 
     def wait(self, stream: StreamKey, operation: Operation) -> None:
         """Queue an operation until its document is loaded. Raises Overloaded."""
-        if self._count >= WAITING_MAX or self._bytes >= WAITING_BYTES_MAX:
+        if self._waiting.full:
             raise Overloaded(
                 "too many operations are waiting for cold documents", retry_after_ms=100, bound="shelved_waiting_max"
             )
-        name = (operation.space, operation.key)
-        self._cache.want(name)
-        self._waiting.setdefault(name, []).append((stream, operation))
-        self._count += 1
-        self._bytes += len(operation.payload)
-        if operation.kind == Kind.WATCH:
-            self._watches.add(stream, operation)
+        self._cache.want((operation.space, operation.key))
+        self._waiting.add(stream, operation)
 
     def brings(self, name: Name) -> bool:
         """Return whether a reload of this document is in flight, so that its checkpoint need not be fetched again."""
@@ -114,13 +105,10 @@ class ColdStorageQueue:
 
     def release(self, names: list[Name]) -> list[Waiting]:
         """Remove and return the operations that wait for these documents."""
-        waiting = [each for name in names for each in self._waiting.pop(name, ())]
-        self._count -= len(waiting)
-        self._bytes -= sum(len(operation.payload) for _, operation in waiting)
-        return self._watches.take(waiting)
+        return self._waiting.release(names)
 
     def end(self) -> list[Waiting]:
         """Remove and return all operations, because this replica is no longer the leader or may not serve."""
         self._cache.shelving = {}
         self._cache.wanted = {}
-        return self.release(list(self._waiting))
+        return self._waiting.release_all()

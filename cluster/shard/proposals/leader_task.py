@@ -17,6 +17,7 @@ from cluster.ids import Term
 from cluster.session.operations import Cause, Delta, Operation, Reply
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import LogCommand
+from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.persistence.cache import DocumentCache
 
 PREPARED_AT_ONCE: Final = 256
@@ -41,7 +42,7 @@ class LeaderTask:
         self.grants: list[tuple[int, int]] = NO_ITEMS
 
     @classmethod
-    def begin(cls, cache: DocumentCache, term: Term) -> Self:
+    def begin(cls, cache: DocumentCache, term: Term, metadata: MetadataCache) -> Self:
         """Create the task for the leader of this term."""
         return cls(cache)
 

@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 from cluster.ids import Term
 from cluster.shard.model.causes import newest
 from cluster.shard.model.document import LiveDocument
+from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.alarms import Alarms
 from cluster.shard.proposals.leader_task import LeaderTask
@@ -31,9 +32,10 @@ class LeaderTasks:
     It exists while `RequestTracker.led_term` is set.
     """
 
-    __slots__ = ("_cache", "_held", "_term")
+    __slots__ = ("_cache", "_held", "_metadata", "_term")
 
-    def __init__(self, cache: DocumentCache, term: Term, alarms: Alarms) -> None:
+    def __init__(self, cache: DocumentCache, term: Term, metadata: MetadataCache, alarms: Alarms) -> None:
+        self._metadata = metadata
         self._cache = cache
         self._term = term
         self._held: tuple[LeaderTask, ...] = (alarms,)
@@ -51,7 +53,7 @@ class LeaderTasks:
 
     def begin(self, *kinds: type[LeaderTask]) -> None:
         """Start or restart tasks of these types."""
-        begun = [kind.begin(self._cache, self._term) for kind in kinds]
+        begun = [kind.begin(self._cache, self._term, self._metadata) for kind in kinds]
         held = [*begun, *[leader_task for leader_task in self._held if not isinstance(leader_task, kinds)]]
         self._held = tuple(leader_task for kind in LEADER_TASKS for leader_task in held if isinstance(leader_task, kind))
 

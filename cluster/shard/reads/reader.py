@@ -46,6 +46,7 @@ from cluster.shard.model.causes import cause_of
 from cluster.shard.model.document import LiveDocument, decode_record
 from cluster.shard.model.entries import DOCUMENTS, FILES, SUBSCRIBER, importer_of
 from cluster.shard.model.epochs import epoch_after
+from cluster.shard.model.link_freshness import Unconfirmed
 from cluster.shard.model.metadata_cache import MetadataCache, space_deleted
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.read_observer import NO_OBSERVER, ReadObserver
@@ -90,6 +91,7 @@ class Unanswered(Struct):
 
     outdated: waiting for a document upgrade, or for the scan that computes an aggregate.
     shelved: waiting for a cold document to be loaded.
+    unconfirmed: waiting for their document's links to be confirmed.
     missing: waiting for their document to be created, each with the reply to send if the document is not created.
     deferred: waiting for the scheduler to let their document's code run.
     confirmed: whether leadership was confirmed after the reads arrived, so that a missing document is known not to exist.
@@ -99,6 +101,7 @@ class Unanswered(Struct):
 
     outdated: list[Waiting] = []
     shelved: list[Waiting] = []
+    unconfirmed: list[Waiting] = []
     missing: list[tuple[StreamKey, Operation, Reply]] = []
     deferred: list[Waiting] = []
     confirmed: bool = False
@@ -107,7 +110,8 @@ class Unanswered(Struct):
     @property
     def waiting(self) -> list[Waiting]:
         """All waiting operations."""
-        return [*self.outdated, *self.shelved, *self.deferred, *[(stream, operation) for stream, operation, _ in self.missing]]
+        missing = [(stream, operation) for stream, operation, _ in self.missing]
+        return [*self.outdated, *self.shelved, *self.unconfirmed, *self.deferred, *missing]
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,6 +257,9 @@ class Reader:
         except _Deferred:
             unanswered.deferred.append((stream, operation))
             return
+        except Unconfirmed:
+            unanswered.unconfirmed.append((stream, operation))
+            return
         except Shelved:
             unanswered.shelved.append((stream, operation))
             return
@@ -267,6 +274,8 @@ class Reader:
         if self._cache.held and (operation.space, operation.key) in self._cache.held:
             raise compared()
         live = self._cache.find(operation.space, operation.key)
+        if live is not None:
+            self._cache.check_links(live)
         missing = unanswered.confirmed and (live is None or live.instance is None)
         if operation.kind == Kind.READ and operation.consistency == Consistency.AT_LEAST and not missing:
             wanted = Position(operation.epoch, operation.index)

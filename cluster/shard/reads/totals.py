@@ -16,14 +16,19 @@ declares, because the new code may mask a value that the old code exports.
 A new leader may not have loaded a document's code yet, or may not know of its deployment. Queries are then retried, so that
 results do not omit the document and feeds do not report it as removed.
 
-Invariant: each counted document contributes its entry in `changed` if it has one, otherwise `shown` of the in-memory document,
-otherwise `shown` of its checkpoint.
+If the counted exports read links, the leader follows the links of all the space's documents (`LinkGuard`). Queries wait until
+the links are confirmed, and a document with a stale link is withheld from every total.
+
+Invariant: each other counted document contributes its entry in `changed` if it has one, otherwise `shown` of the in-memory
+document, otherwise `shown` of its checkpoint.
 """
 
 from __future__ import annotations
 
 import math
+from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from functools import partial
 from hashlib import blake2b
 from itertools import islice
 from typing import Final
@@ -40,6 +45,7 @@ from cluster.shard.apply.upgrades import next_code
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
 from cluster.shard.model.deployments import Space
 from cluster.shard.model.document import DocumentCheckpoint, LiveDocument, decode_record
+from cluster.shard.model.link_freshness import Freshness
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.persistence.cache import DocumentCache
@@ -84,7 +90,7 @@ arrive: a recovery can lose both, and timelines forget old deployments.
 class Part(Struct, frozen=True, omit_defaults=True):
     """One shard's partial result for an aggregate query.
 
-    upgraded: whether all of the shard's documents run the latest code that applies to them.
+    upgraded: whether all of the shard's documents run the latest code that applies to them, and none has a stale link.
     merged: the input for `cluster.documents.runtime.Merged`.
     left_out: see `cluster.session.operations.Found`. It is 0 unless this is a page of an index.
     """
@@ -102,6 +108,10 @@ def mark_of(part: bytes) -> int:
 def _unless(withheld: tuple[str, ...], name: str, shown: bytes | None) -> bytes | None:
     """Return a document's contribution to an aggregate or feed. A withheld value is treated like a failed export."""
     return b"" if withheld and name.removesuffix(PUBLIC) in withheld else shown
+
+
+def _withheld_from(name: str) -> bytes:
+    return b""
 
 
 class _Count:
@@ -127,23 +137,33 @@ class _Count:
     declared: the aggregates that each code version declares, for the versions seen so far.
     unloaded: the code versions that could not be loaded, so all their documents are withheld.
     doubted_until_ms: if documents may be withheld only because this node is behind, when it stops waiting. Otherwise None.
+    links: the links that the counted exports can read.
+    relinked: the changes of link freshness that are still unprocessed.
+    unconfirmed: the documents whose links are being confirmed, each with the log index from which queries wait for it.
+    stale: the documents that are withheld because of a stale link.
+    confirmed_at: the log index up to which changes must be processed so that the totals reflect the confirmed links.
     """
 
     __slots__ = (
         "after",
         "changed",
+        "confirmed_at",
         "declared",
         "deferred",
         "deployments",
         "doubted_until_ms",
         "exported",
         "followed",
+        "links",
         "more",
         "outdated",
+        "relinked",
         "rests_until_ms",
+        "stale",
         "standing",
         "totals",
         "unasked",
+        "unconfirmed",
         "unloaded",
         "wanted",
         "withheld",
@@ -167,6 +187,24 @@ class _Count:
         self.declared: dict[bytes, Mapping[str, Aggregated]] = {}
         self.unloaded: list[bytes] = []
         self.doubted_until_ms: float | None = None
+        self.links: frozenset[str] = frozenset()
+        self.relinked: dict[str, Freshness] = {}
+        self.unconfirmed: OrderedDict[str, int] = OrderedDict()
+        self.stale: set[str] = set()
+        self.confirmed_at = 0
+
+    def awaits_links(self, index: int) -> bool:
+        """Return whether a query that reflects the changes up to this log index must wait for links."""
+        return bool(self.relinked) or next(iter(self.unconfirmed.values()), math.inf) <= index
+
+    def replace(self, key: str, before: Callable[[str], bytes | None], after: Callable[[str], bytes | None]) -> list[Waiting]:
+        """Replace a document's contribution to each named total, and return the live queries that this affects."""
+        due: list[Waiting] = []
+        for name, total in self.totals.items():
+            moved = total.replace(key, before(name), after(name))
+            for index, row in moved if len(self.standing) else ():
+                due += self.standing.take_met(f"{name}.{index}" if index else name, row)
+        return due
 
     def lacks(self, index: int) -> bool:
         """Return whether any change up to this log index is still unprocessed."""
@@ -184,7 +222,7 @@ class _Count:
 
     @property
     def busy(self) -> bool:
-        return not self.deferred and (self.lacks(self.wanted) or len(self.changed) > CHANGED_MAX)
+        return bool(self.relinked) or (not self.deferred and (self.lacks(self.wanted) or len(self.changed) > CHANGED_MAX))
 
     @property
     def deadline_ms(self) -> float:
@@ -194,7 +232,7 @@ class _Count:
     @property
     def lacking(self) -> tuple[bool, list[int]]:
         """The information about missing documents that every response includes."""
-        return self.complete, [total.left_out for total in self.totals.values()]
+        return self.complete and not self.stale, [total.left_out for total in self.totals.values()]
 
     @property
     def complete(self) -> bool:
@@ -282,11 +320,14 @@ class Totals:
         operation.last_change = operation.last_change or self._changes
         if feed != name:  # or the first cursor could precede what the scan has found, and be rejected
             operation.last_change = max(operation.last_change, self._published[space.name, name].unknown)
-        if count.after is None and count.lacks(operation.last_change):
+        if count.after is None and count.awaits_links(operation.last_change):
+            return None
+        needed = max(operation.last_change, count.confirmed_at)
+        if count.after is None and count.lacks(needed):
             self._look_at_changed(space, count)
             count = self._counts[space.name]
-        if count.lacks(operation.last_change):
-            count.wanted = max(count.wanted, operation.last_change)
+        if count.lacks(needed):
+            count.wanted = max(count.wanted, needed)
             self._awaited |= not count.deferred
             return None
         self._check_code_known(space, count)
@@ -295,7 +336,9 @@ class Totals:
             part = self._next_changes(space, count, feed, cursor_of(operation.page))
         else:
             part = total.page(index, operation.page, operation.principal) if index else total.partial()
-        return msgspec.json.encode(Part(count.complete, Raw(part), total.left_out if index else 0))
+        return msgspec.json.encode(
+            Part(count.complete and (follows or not count.stale), Raw(part), total.left_out if index else 0)
+        )
 
     def _check_code_known(self, space: Space, count: _Count) -> None:
         """Raise Unavailable or CodeMissing if the totals may omit documents only because this node is behind."""
@@ -362,6 +405,7 @@ class Totals:
         count = self._counts.pop(name, None)
         if count is not None:
             self.due += count.standing.take_all()
+            self._awaited |= bool(count.unconfirmed)
         return count
 
     def _begin(self, space: Space, follow: str = "") -> _Count:
@@ -371,13 +415,14 @@ class Totals:
         """
         before = self._drop(space.name)
         followed = {follow, *(before.followed if before is not None else ())}
-        aggregates = self._programs.get(space.code_hash).aggregates
+        program = self._programs.get(space.code_hash)
+        aggregates = program.aggregates
         feeds = {name: Changes(each) for name, each in aggregates.items() if name in followed}
         for name, each in aggregates.items():
             if name + PUBLIC in followed:
                 feeds[name + PUBLIC] = PublicChanges(each, self._published_by(space, name, each))
         count = _Count(space.deployments, {name: each.total() for name, each in aggregates.items()}, feeds)
-        count.declared[space.code_hash] = aggregates
+        count.declared[space.code_hash], count.links = aggregates, program.link_uses.counted
         self._counts[space.name] = count
         return count
 
@@ -523,11 +568,14 @@ class Totals:
         withheld = self._withheld(space, count, stands.code_hash, shown) if stands is not None and shown else ()
         if withheld:
             count.withheld[key] = withheld
-        if shown != before or withheld != was_withheld:
-            for name, total in count.totals.items():
-                moved = total.replace(key, _unless(was_withheld, name, before), _unless(withheld, name, shown))
-                for index, row in moved if len(count.standing) else ():
-                    self.due += count.standing.take_met(f"{name}.{index}" if index else name, row)
+        if key in count.stale:
+            if shown is None:
+                count.stale.remove(key)
+                self.due += count.replace(key, _withheld_from, lambda name: None)
+        elif shown != before or withheld != was_withheld:
+            self.due += count.replace(
+                key, partial(_unless, was_withheld, shown=before), partial(_unless, withheld, shown=shown)
+            )
         count.outdated.pop(key, None)
         if (
             stands is not None
@@ -562,6 +610,48 @@ class Totals:
         until_ms = self._doubted.setdefault(code_hash, self._clock() + CODE_WAIT_MS)
         count.doubted_until_ms = max(until_ms, count.doubted_until_ms or until_ms)
 
+    # -- links -------------------------------------------------------------------------------------------------------
+
+    def counted_links(self, space: str) -> frozenset[str]:
+        """Return the links on which a space's totals depend. Empty unless the space is being counted."""
+        count = self._counts.get(space)
+        return frozenset() if count is None else count.links
+
+    def links_changed(self, name: Name, freshness: Freshness) -> None:
+        """Record the state of the links that a document's counted exports can read."""
+        count = self._counts[name[0]]
+        if count.after is None or name[1] <= count.after:
+            count.relinked[name[1]] = freshness
+
+    def _look_at_links(self, space: Space, count: _Count) -> None:
+        """Process the changes of link freshness."""
+        lacked = count.lacking
+        for key, freshness in list(count.relinked.items()):
+            if freshness is Freshness.CONFIRMING:
+                count.unconfirmed.setdefault(key, self._changes)
+            else:
+                count.unconfirmed.pop(key, None)
+                if key in count.changed:
+                    count.confirmed_at = max(count.confirmed_at, count.changed[key][0])
+                if (freshness is Freshness.STALE) != (key in count.stale):
+                    self._toggle_stale(space, count, key)
+            del count.relinked[key]
+        self._awaited |= not count.awaits_links(0)
+        if count.lacking != lacked:
+            self.due += count.standing.take_all()
+
+    def _toggle_stale(self, space: Space, count: _Count, key: str) -> None:
+        """Withhold a document from all totals, or restore its contribution."""
+        stands = self._stands(space, key)
+        shown = count.changed[key][1] if key in count.changed else stands.shown if stands and stands.alive else None
+        contribution = partial(_unless, count.withheld.get(key, ()), shown=shown)
+        if key in count.stale:
+            count.stale.remove(key)
+            self.due += count.replace(key, _withheld_from, contribution)
+        else:
+            count.stale.add(key)
+            self.due += count.replace(key, contribution, _withheld_from)
+
     # -- background work ---------------------------------------------------------------------------------------------
 
     @property
@@ -583,6 +673,8 @@ class Totals:
         for space, count in self._current():
             if not count.busy and count.deadline_ms > now_ms:
                 continue
+            if count.relinked:
+                self._look_at_links(space, count)
             if count.after is None:
                 self._look_at_changed(space, count)
             else:
@@ -590,6 +682,9 @@ class Totals:
                 for key, body in found:
                     stands = self._cache.peek_with_stubs(space.name, key) or decode_record(body)
                     shown = self._look_at(space, count, key, None, stands)
+                    if count.links and stands.alive:
+                        count.unconfirmed[key] = 0
+                        self._cache.get_freshness().requested[space.name, key] = None
                     for name, changes in count.followed.items():
                         index = max(stands.applied_through, self._cache.lineage.fork)
                         given = changes.given(_unless(count.withheld.get(key, ()), name, shown))

@@ -24,12 +24,14 @@ from cluster.config import REPLICATION_FACTOR_DEFAULT
 from cluster.documents.deploy.bundle import BUNDLE_BYTES_MAX, format_of
 from cluster.documents.runtime import (
     CONSTRUCT_CHANNEL,
+    NO_LINK_USES,
     Aggregated,
     Code,
     CodeFailure,
     Instance,
     Invocation,
     Limits,
+    LinkUses,
     Loader,
     Outcome,
     Program,
@@ -207,6 +209,10 @@ class SystemProgram:
     @property
     def creates_missing(self) -> bool:
         return False
+
+    @property
+    def link_uses(self) -> LinkUses:
+        return NO_LINK_USES
 
     def public_file(self, payload: bytes) -> bytes:
         """Raise UnknownRoute, because the system document serves no pages."""

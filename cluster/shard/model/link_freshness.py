@@ -1,0 +1,187 @@
+"""A leader's knowledge of whether its documents' links are current.
+
+A document holds a copy of each linked export. The copy is *confirmed* while the watch on its source is open and no update is
+waiting to be applied. Gates, policies and aggregates use only copies that are confirmed, or were until `GRACE_MS` ago.
+
+A source whose export reads links that are not current adds its *doubt* to the value, which then confirms nothing. The doubt is
+a number that starts at `DOUBT_MAX` and decreases with each link that it crosses. Without the countdown, documents that link to
+each other would wait for each other.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from cluster.errors import Unavailable
+from cluster.ids import Name
+from cluster.shard.model.document import LiveDocument
+
+GRACE_MS: Final = 1_000.0
+"""How long a copy stays usable after it was last confirmed, and how long its first use waits for the source."""
+DOUBT_MAX: Final = 8
+"""The longest chain of links through which a stale copy is detected."""
+
+
+class Freshness(enum.IntEnum):
+    """The state of a copy. A document is in the highest state of the links that a use can read."""
+
+    CURRENT = 0
+    CONFIRMING = 1
+    """This leader has not heard from the source yet, so uses wait."""
+    STALE = 2
+    """The source has not confirmed the copy in time, so uses fail."""
+
+
+class Unconfirmed(Unavailable):
+    """Raised for an operation that must wait until its document's links are confirmed."""
+
+    reason = Unavailable.reason
+
+
+@dataclass(slots=True)
+class _Pending:
+    """An unconfirmed copy.
+
+    has_value: whether the copy, or an update for it, has a value. An empty link already reads as unknown, so it is never stale.
+    doubt: what the source has last reported, or 0 if the cause is on this side of the link.
+    """
+
+    freshness: Freshness
+    has_value: bool
+    doubt: int = 0
+
+
+class LinkFreshness:
+    """The unconfirmed links of the documents that one shard's leader follows.
+
+    requested: the documents whose links must be followed, and which may have to be loaded for that.
+    changed: the documents whose freshness may have changed.
+    keeps: returns whether a document's links must stay current while it is not in memory.
+    """
+
+    __slots__ = ("_due", "_followed", "_untimed", "changed", "keeps", "requested")
+
+    def __init__(self) -> None:
+        self._followed: dict[Name, dict[str, _Pending]] = {}
+        self._untimed: dict[tuple[Name, str], None] = {}
+        """The links whose grace period starts with the next `tick`."""
+        self._due: OrderedDict[tuple[Name, str], float] = OrderedDict()
+        self.requested: OrderedDict[Name, None] = OrderedDict()
+        self.changed: dict[Name, None] = {}
+        self.keeps: Callable[[Name], bool] = lambda name: False
+
+    # -- reports from the task that follows the links ------------------------------------------------------------------
+
+    def follow(self, name: Name) -> None:
+        """Start tracking a document."""
+        self._followed[name] = {}
+        self.changed[name] = None
+
+    def forget(self, name: Name) -> None:
+        """Stop tracking a document."""
+        for link in list(self._followed[name]):
+            self.confirm(name, link)
+        del self._followed[name]
+        self.changed[name] = None
+
+    def open(self, name: Name, link: str, *, has_value: bool) -> None:
+        """Record a copy of unknown age."""
+        self._followed[name][link] = _Pending(Freshness.CONFIRMING, has_value)
+        self._untimed[name, link] = self.changed[name] = None
+
+    def suspend(self, name: Name, link: str, *, has_value: bool, doubt: int | None = None) -> None:
+        """Record that a copy is no longer confirmed. Its grace period starts, unless it has already."""
+        pending = self._followed[name].get(link)
+        if pending is None:
+            pending = self._followed[name][link] = _Pending(Freshness.CURRENT, has_value)
+            self._untimed[name, link] = None
+        pending.has_value |= has_value
+        if doubt is not None and doubt != pending.doubt:
+            pending.doubt = doubt
+            self.changed[name] = None
+
+    def confirm(self, name: Name, link: str) -> None:
+        """Record that a copy is up to date, or no longer linked."""
+        pending = self._followed[name].pop(link, None)
+        self._untimed.pop((name, link), None)
+        self._due.pop((name, link), None)
+        if pending is not None and pending.freshness:
+            self.changed[name] = None
+
+    # -- time --------------------------------------------------------------------------------------------------------
+
+    @property
+    def awaited(self) -> int:
+        """The number of links in their grace period."""
+        return len(self._untimed) + len(self._due)
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `tick` next has work."""
+        return -math.inf if self._untimed else next(iter(self._due.values()), math.inf)
+
+    def tick(self, now_ms: float) -> None:
+        """Start and end grace periods."""
+        while self._due and next(iter(self._due.values())) <= now_ms:
+            (name, link), _ = self._due.popitem(last=False)
+            if self._followed[name][link].has_value:
+                self._followed[name][link].freshness = Freshness.STALE
+                self.changed[name] = None
+            else:
+                self.confirm(name, link)
+        for key in self._untimed:
+            self._due[key] = now_ms + GRACE_MS
+        self._untimed.clear()
+
+    # -- queries -----------------------------------------------------------------------------------------------------
+
+    def follows(self, name: Name) -> bool:
+        """Return whether a document is tracked."""
+        return name in self._followed
+
+    def of(self, name: Name, prefixes: frozenset[str]) -> Freshness:
+        """Return the state of a tracked document's links with these prefixes (`space.export`)."""
+        return max([pending.freshness for _, pending in self._unusable(name, prefixes)], default=Freshness.CURRENT)
+
+    def doubt(self, live: LiveDocument, prefixes: frozenset[str]) -> int:
+        """Return the doubt that a document has about its links with these prefixes, or 0 if they are current."""
+        if live.id not in self._followed:
+            if not has_links(live):
+                return 0
+            self.requested[live.id] = None
+            return DOUBT_MAX
+        doubts = [pending.doubt - 1 if pending.doubt else DOUBT_MAX for _, pending in self._unusable(live.id, prefixes)]
+        return max(doubts, default=0)
+
+    def check(self, live: LiveDocument, prefixes: frozenset[str]) -> None:
+        """Raise Unavailable if any of a document's links with these prefixes is stale, and Unconfirmed if the use must wait."""
+        waits = live.id in self.changed  # earlier operations may still be queued
+        waits = waits or (live.id not in self._followed and has_links(live))
+        for link, pending in self._unusable(live.id, prefixes):
+            if pending.freshness is Freshness.STALE:
+                raise stale_link(link)
+            waits = True
+        if waits:
+            raise Unconfirmed("the document is waiting for the sources of its links", retry_after_ms=20)
+
+    def _unusable(self, name: Name, prefixes: frozenset[str]) -> Iterator[tuple[str, _Pending]]:
+        for link, pending in self._followed.get(name, {}).items():
+            if pending.freshness and link.partition("/")[0] in prefixes:
+                yield link, pending
+
+
+def has_links(live: LiveDocument) -> bool:
+    """Return whether a document currently links to any source."""
+    return live.instance is not None and live.instance.links is not None and bool(live.instance.links.wanted)
+
+
+def stale_link(link: str = "") -> Unavailable:
+    """Return the error for a use that depends on a stale link. The caller is not authorized yet, so the key is omitted."""
+    export = link.partition("/")[0].lstrip(".")
+    what = f"its link to {export}" if export else "a link"
+    return Unavailable(f"access to the document depends on {what}, which is not up to date", retry_after_ms=1_000)

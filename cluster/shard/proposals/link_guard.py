@@ -1,0 +1,143 @@
+"""Keeps a leader from using links that are not current (`cluster.shard.model.link_freshness`).
+
+It queues the operations that wait for a confirmation, and acts on each change of a document's freshness: it retries those
+operations, ends the watches of a stale document, and notifies the document's subscribers and its aggregates.
+
+It is not a `LeaderTask`, because copies must also go stale while the leader cannot propose anything.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from cluster.errors import CodeMissing, Overloaded, StaleRoute, StorageDamaged
+from cluster.ids import Name
+from cluster.session.operations import Operation
+from cluster.shard.messages.ready import ReadyBuilder, StreamKey
+from cluster.shard.model.link_freshness import Freshness, has_links, stale_link
+from cluster.shard.persistence.cache import DocumentCache, Shelved
+from cluster.shard.persistence.pending_work import AT_ONCE
+from cluster.shard.proposals.leader_tasks import LeaderTasks
+from cluster.shard.proposals.links import LATER_MS, OPENED_AT_ONCE, Links
+from cluster.shard.proposals.waiting_operations import WaitingOperations
+from cluster.shard.reads.fanout import Fanout
+from cluster.shard.reads.waiting_watches import Waiting, WaitingWatches
+
+WAITING_MAX: Final = 16_384
+"""The maximum number of operations per shard that wait for links."""
+
+
+class LinkGuard:
+    """Enforces the freshness of links on one shard. It lives as long as the leader's tasks.
+
+    waiting: the operations whose documents are being confirmed.
+    """
+
+    __slots__ = ("_absent", "_cache", "_fanout", "_freshness", "_leader_tasks", "_retry_ms", "_unloaded", "waiting")
+
+    def __init__(self, cache: DocumentCache, fanout: Fanout, leader_tasks: LeaderTasks, watches: WaitingWatches) -> None:
+        self._cache = cache
+        self._fanout = fanout
+        self._leader_tasks = leader_tasks
+        self._freshness = cache.get_freshness()
+        self._freshness.keeps = self._is_needed
+        self.waiting = WaitingOperations(watches, WAITING_MAX)
+        self._unloaded: dict[Name, None] = {}
+        """The requested documents that could not be loaded. They are requested again at `_retry_ms`."""
+        self._retry_ms = math.inf
+        self._absent: set[Name] = set()
+        """The documents that `_follow` did not find since the last step."""
+
+    def wait(self, stream: StreamKey, operation: Operation) -> None:
+        """Queue an operation until its document's links are confirmed or stale. Raises Overloaded."""
+        if self.waiting.full:
+            raise Overloaded("too many operations are waiting for links", retry_after_ms=100, bound="links_waiting_max")
+        self.waiting.add(stream, operation)
+        name = (operation.space, operation.key)
+        if not self._freshness.follows(name):
+            self._follow(name)
+        if (links := self._leader_tasks.find(Links)) is not None:
+            links.hurry(name)
+
+    @property
+    def urgent(self) -> bool:
+        """Whether `step` has work to do now."""
+        return self.deadline_ms == -math.inf
+
+    @property
+    def deadline_ms(self) -> float:
+        """When `step` next has work."""
+        return -math.inf if self._freshness.changed or self._may_load else min(self._freshness.deadline_ms, self._retry_ms)
+
+    def step(self, now_ms: float, turn: ReadyBuilder) -> list[Waiting]:
+        """Advance the grace periods, act on the changes of freshness, and return the operations to retry."""
+        freshness, enough = self._freshness, self._cache.loads_enough()
+        if now_ms >= self._retry_ms:
+            freshness.requested.update(self._unloaded)
+            self._unloaded, self._retry_ms = {}, math.inf
+        for _ in range(AT_ONCE):
+            if not self._may_load or enough():
+                break
+            name, _ = freshness.requested.popitem(last=False)
+            if self._is_needed(name):
+                self._follow(name)
+        if self._unloaded:
+            self._retry_ms = min(self._retry_ms, now_ms + LATER_MS)
+        freshness.tick(now_ms)
+        changed, freshness.changed = freshness.changed, {}
+        for name in changed:
+            self._notify(name, turn)
+        self._absent.clear()
+        return self.waiting.release(changed)
+
+    @property
+    def _may_load(self) -> bool:
+        """Whether to follow more documents. Otherwise their grace periods would end before their watches are even opened."""
+        return bool(self._freshness.requested) and self._freshness.awaited < OPENED_AT_ONCE
+
+    def _is_needed(self, name: Name) -> bool:
+        """Return whether an operation, another document or an aggregate may depend on a document's links."""
+        totals, subscribers = self._cache.totals, self._fanout.subscribers
+        counted = totals is not None and bool(totals.counted_links(name[0]))
+        return counted or name in self.waiting or (subscribers is not None and subscribers.depends_on_links(name))
+
+    def _follow(self, name: Name) -> None:
+        """Start following a document's links, loading it if necessary."""
+        self._freshness.changed[name] = None
+        if self._freshness.follows(name):
+            return
+        self._absent.add(name)
+        try:
+            if (live := self._cache.find_or_halt(*name)) is not None:
+                self._absent.remove(name)
+                self._leader_tasks.changed(live)
+        except StaleRoute:
+            pass
+        except StorageDamaged as error:
+            self._cache.unreadable = error.message
+        except CodeMissing as error:
+            self._unloaded[name] = None
+            if isinstance(error, Shelved):
+                self._cache.want(name)
+
+    def _notify(self, name: Name, turn: ReadyBuilder) -> None:
+        freshness, live = self._freshness, self._cache.peek(*name)
+        links = None if live is None or live.instance is None else live.instance.links
+        if links is not None and freshness.of(name, links.uses.access) is Freshness.STALE:
+            self._fanout.end_viewers(name, stale_link(), turn, lost=True)
+        subscribers = self._fanout.subscribers
+        if subscribers is not None and subscribers.depends_on_links(name):
+            subscribers.changed(name)
+        totals = self._cache.totals
+        if totals is None or not (prefixes := totals.counted_links(name[0])):
+            return
+        if freshness.follows(name):
+            totals.links_changed(name, freshness.of(name, prefixes))
+        elif name in self._unloaded:
+            totals.links_changed(name, Freshness.STALE)
+        elif name in self._absent or (live is not None and not has_links(live)):
+            totals.links_changed(name, Freshness.CURRENT)
+        else:
+            freshness.requested[name] = None
+            totals.links_changed(name, Freshness.CONFIRMING)
