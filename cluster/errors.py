@@ -558,6 +558,7 @@ class BudgetExceeded(AnsweredError):
         "answer": "return a smaller result, and expose the rest in a view",
         "read": "read individual rows, or move part of the field into separate documents",
         "events": "emit a single event that contains a list",
+        "export": "an indexed export is limited to 64 KiB (4 KiB if `top` uses it too) and 50,000 steps, so export less",
     }
 
     @classmethod

@@ -70,7 +70,7 @@ def _say_what_lacks(found: Counted | Found) -> None:
     if not found.complete:
         say(OUTDATED, "yellow")
     elif found.left_out:
-        say(f"{counted(found.left_out, 'document')} left out: their export fails, or has more than 4 KiB", "yellow")
+        say(f"{counted(found.left_out, 'document')} left out: their export fails, or is too large", "yellow")
 
 
 @command

@@ -174,7 +174,7 @@ def test_a_document_whose_export_fails_is_left_out_until_it_works(define: Define
 
 
 def test_pages_say_that_a_document_is_too_large_for_them_and_operators_are_told_which(define: Define) -> None:
-    code = define(TITLES)
+    code = define('# moot: edition = "0.4"' + TITLES)
     small = code.Book.simulate(by="ann@acme", key="small")
     large = small.beside(code.Book, by="ann@acme", key="large")
     found = small.find("Library.titles", by="ann@acme")

@@ -13,7 +13,7 @@ of its documents, and clients query the result.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal
@@ -43,6 +43,7 @@ from cluster.documents.state.scalars import (
 from cluster.documents.state.sets import OrderedSetType
 from cluster.documents.state.tuples import TupleType
 from cluster.documents.state.types import MembersType, OptionalType
+from cluster.documents.views.exports import COUNTED_BYTES_MAX, EXPORT_BYTES_MAX
 from cluster.documents.views.indexes import Index, MergedPage, Order, Show, whole
 from cluster.documents.views.measures import AggregateTotal, Amount, DecimalAmount, Extreme, Group, Measure, Sum, Top, fields_of
 from cluster.documents.views.record_redaction import is_public, public_part
@@ -315,6 +316,16 @@ def read_aggregates(
             cls, "aggregate", f"there are more than {AGGREGATES_MAX} aggregates", "combine their measures in fewer aggregates"
         )
     return found
+
+
+def indexed_exports(exports: Iterable[Export], aggregates: Collection[AggregateDeclaration]) -> dict[Export, int]:
+    """Return the size limit of each export that an index uses.
+
+    A page of an index ends early if its rows are large. The result of `top` cannot, so its export keeps the lower limit.
+    """
+    indexed = {each.export for each in aggregates if each.indexes}
+    ranked = {each.export for each in aggregates if any(type(make()) is Top for make in each.measures.values())}
+    return {each: COUNTED_BYTES_MAX if each.name in ranked else EXPORT_BYTES_MAX for each in exports if each.name in indexed}
 
 
 def _outlets(

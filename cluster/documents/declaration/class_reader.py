@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
-from cluster.documents.declaration.aggregates import Aggregate, read_aggregates
+from cluster.documents.declaration.aggregates import Aggregate, indexed_exports, read_aggregates
 from cluster.documents.declaration.channels import (
     Adding,
     Answering,
@@ -246,6 +246,8 @@ class _ClassReader:
         names = {each.export for each in found.values()}
         declaration.aggregates = found
         declaration.counted = tuple(export for export in declaration.exports if export.name in names)
+        if declaration.semantics >= 5:
+            declaration.indexed = indexed_exports(declaration.counted, found.values())
 
     def _refuse_what_breaks_later(self) -> None:
         """Reject code that would never run, and intended fields that have no type annotation."""

@@ -92,6 +92,8 @@ class Declaration:
     aggregates: dict[str, AggregateDeclaration] = field(default_factory=dict)
     counted: tuple[Export, ...] = ()
     """The exports that aggregates use."""
+    indexed: dict[Export, int] = field(default_factory=dict)
+    """The exports that indexes use, each with the size limit that commands must keep. Empty before format 5."""
     links: tuple[Linked, ...] = ()
     sources: tuple[Source, ...] = ()
     class_policies: tuple[Callable[..., bool], ...] = ()

@@ -142,6 +142,11 @@ CHANGES: Final = (
         _manifest(r'(?s)\A(?=.*Table\[).*"(upgrades|links)":'),
     ),
     EditionChange(5, "an adoption also runs if the gate admits only the guest", _adoptions),
+    EditionChange(
+        5,
+        "a write that makes an export too large for its index fails, instead of removing the document from the index",
+        lambda program: [program.place_of(each.export) for each in program.declaration.aggregates.values() if each.indexes],
+    ),
 )
 
 

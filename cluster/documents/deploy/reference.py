@@ -23,6 +23,7 @@ from cluster.documents.runtime import READ_BYTES_MAX, Settings
 from cluster.documents.sandbox.author_builtins import BUILTIN_NAMES
 from cluster.documents.state.errors import Refused
 from cluster.documents.state.fields import ABSENT
+from cluster.documents.views.exports import EXPORT_BYTES_MAX
 
 _NAMED: Final = re.compile(r"(?:\A|(?<=\n)|(?<=\. ))([a-z_]+(?:, [a-z_]+)*|[A-Z_]{3,}): ")
 """Matches the start of a parameter or attribute description in a docstring."""
@@ -157,6 +158,7 @@ _LIMITS: Final = (
     ("read", READ_BYTES_MAX, "Approximate bytes of a field that [TypeScript](typescript.md#execution-limits) reads in full"),
     ("flows", FLOWS_MAX, "Waiting flows per document"),
     ("variables", VARIABLES_BYTES_MAX, "Bytes of a waiting flow's variables"),
+    ("export", EXPORT_BYTES_MAX, "Bytes of an export that an [index](queries.md#indexes) uses"),
     ("links", KEYS_MAX, "Documents per `links` declaration"),
     ("connections", _SETTINGS.connections_max, "Open watches, if the class has `@on.connect` or `@on.disconnect`"),
     ("outbox", _SETTINGS.outbox_bytes_max, f"Total bytes of undelivered messages, plus {ITEM_BYTES} bytes for each message"),

@@ -82,10 +82,11 @@ from cluster.documents.state import Changes, Journal, Refused, StaleEdit, StateR
 from cluster.documents.state.node import check_stored
 from cluster.documents.state.places import settle
 from cluster.documents.views.evaluator import Evaluator
-from cluster.documents.views.exports import exported, shown
+from cluster.documents.views.exports import exported, outgrows_index, shown
 from cluster.documents.views.projection import DocumentProjection
 from cluster.empty import NO_ENTRIES
 from cluster.errors import (
+    ApplyHalted,
     AskClosed,
     ConnectionUnchanged,
     NotArmed,
@@ -104,6 +105,7 @@ if TYPE_CHECKING:
 _OK: Final = Code.OK
 _DENIED: Final = b"{}"
 _DENIED_BY_ALLOW: Final = b'{"by":"allow"}'
+_EXEMPT_FROM_INDEX_LIMIT: Final = (UPGRADE_CHANNEL, LINK_CHANNEL, DELETE_CHANNEL)
 _NO_ROOM: Final = b'{"limit":"outbox"}'
 _TAKES_UPDATES: Final = Channel(LINK_CHANNEL, do_nothing, (), None)
 _ENDS_UNDO: Final = Channel(ANSWER_CHANNEL, do_nothing, (), None)
@@ -513,8 +515,8 @@ class DocumentInstance:
 
     def shown(self) -> bytes:
         """See runtime.Exports."""
-        counted = self._program.declaration.counted
-        return shown(self._evaluator, counted) if counted else b""
+        declaration = self._program.declaration
+        return shown(self._evaluator, declaration.counted, declaration.indexed) if declaration.counted else b""
 
     @property
     def _presence(self) -> PresenceField:
@@ -646,8 +648,14 @@ class DocumentInstance:
                     return self._undo(Outcome(Code.DENIED, _DENIED))
                 if meter.limit or meter.refusal is not None or meter.fault is not None:
                     return self._undo(self._outcome_of_caught_error(invocation, trigger))
-                changes = None
+                changes, steps = None, 0
                 if journal.log:
+                    if declaration.indexed:
+                        steps = meter.end()  # an export has its own budget
+                        if self._leaves_index(invocation):
+                            rejected = self._undo(self._exhausted(Exhausted("export"), invocation))
+                            rejected.steps = steps
+                            return rejected
                     changes = journal.commit()
                 else:
                     journal.end_unchanged()
@@ -659,6 +667,8 @@ class DocumentInstance:
             except _NotAdmitted as error:
                 return self._undo(error.denied)
             except Exception as error:
+                if isinstance(error, ApplyHalted) and not meter.runs:  # a fault in an export may be local to this node
+                    raise
                 if meter.limit or meter.refusal is not None or meter.fault is not None:
                     return self._undo(self._outcome_of_caught_error(invocation, trigger))
                 if isinstance(error, Refused):
@@ -668,7 +678,7 @@ class DocumentInstance:
                 outcome = Outcome(_OK, answer, steps=meter.end())
             else:
                 self._evaluator.invalidate(changes)
-                outcome = Outcome(_OK, answer, changes.writes, changes, changes.size, meter.end())
+                outcome = Outcome(_OK, answer, changes.writes, changes, changes.size, steps + meter.end())
             if self.links is not None and (changes is not None or invocation.channel == UPGRADE_CHANNEL):
                 self._drop_unlinked(self.links, outcome, invocation.index)
             if meter.emitted:
@@ -682,6 +692,20 @@ class DocumentInstance:
             if isinstance(error, FAULTS):
                 raise halt_for(error, f"{self._id} at {invocation.index}") from error
             raise
+
+    def _leaves_index(self, invocation: Invocation) -> bool:
+        """Return whether the running command must fail, because it makes an export too large for its index.
+
+        Upgrades and link updates cannot be refused, so they may exceed the limit. A command that shrinks the state may too,
+        because it is the way back.
+        """
+        journal = self._journal
+        if self._deletes or invocation.channel in _EXEMPT_FROM_INDEX_LIMIT or journal.size < journal.size_before:
+            return False
+        printed = METER.printed
+        outgrows = outgrows_index(self._evaluator, self._program.declaration.indexed, journal.fields_written)
+        METER.printed = printed
+        return outgrows
 
     def _drop_unlinked(self, links: DocumentLinks, outcome: Outcome, index: int) -> None:
         """Drop the values of the sources that a committed command has unlinked, and add these writes to its outcome.

@@ -181,6 +181,12 @@ class Journal:
         self.new_id = new_id
         self.size_before = self.size
 
+    @property
+    def fields_written(self) -> frozenset[str]:
+        """The `Changes.fields` of the running command so far."""
+        operations = [*self.log, *[write for _, write in self.unlogged or ()]]
+        return frozenset(str(operation[1][0]) for operation in operations)
+
     def commit(self) -> Changes:
         """End the command and keep its writes. Its handles become invalid."""
         assert self.active, "no command is running"

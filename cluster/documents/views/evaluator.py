@@ -527,6 +527,22 @@ class Evaluator:
             known = self._remembered[what] = (result, reads)
         return known[0]
 
+    def preview(
+        self, what: str, action: Callable[[], Any], steps: int, written: frozenset[str]
+    ) -> tuple[Any, BaseException | None]:
+        """Return the result and the error of read-only code in the uncommitted state of a command. Propagates Runaway.
+
+        Both are None if the code reads none of the `written` fields. That holds with or without the cache, so replicas agree.
+        """
+        known = self._remembered.get(what)
+        if known is None or not known[1].isdisjoint(written):
+            self._journal.end_handles()
+            result, reads, error = self._run(action, steps)
+            if not reads.isdisjoint(written):
+                return result, error
+            self._remembered[what] = (None, reads)
+        return None, None
+
     def attempt(self, what: str, action: Callable[[], Any], steps: int = 0) -> tuple[Any, Reads, BaseException | None]:
         """Run read-only document code without recording a failure.
 

@@ -6,11 +6,14 @@ policy or, without one, by the ownership of the spaces. The gate applies to user
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Raw
 
 from cluster.documents import canonical_json
+from cluster.documents.meter import Exhausted
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.ids import Principal
 
@@ -22,7 +25,7 @@ EXPORT_BYTES_MAX: Final = 64 * 1024
 """The maximum size of an exported value, as JSON."""
 EXPORT_STEPS_MAX: Final = 50_000
 COUNTED_BYTES_MAX: Final = 4096
-"""The maximum size of an exported value that aggregates use."""
+"""The maximum size of an exported value that aggregates use, unless `Declaration.indexed` has another."""
 
 
 def exported(evaluator: Evaluator, export: Export, who: Principal, *, related: bool) -> bytes | None:
@@ -32,7 +35,7 @@ def exported(evaluator: Evaluator, export: Export, who: Principal, *, related: b
     return _value_of(evaluator, export)
 
 
-def shown(evaluator: Evaluator, exports: tuple[Export, ...]) -> bytes:
+def shown(evaluator: Evaluator, exports: tuple[Export, ...], indexed: Mapping[Export, int]) -> bytes:
     """Return a document's input to aggregates: its exported values by name, as JSON.
 
     An export that fails or is too large is omitted and reported to operators.
@@ -42,19 +45,34 @@ def shown(evaluator: Evaluator, exports: tuple[Export, ...]) -> bytes:
         value = _value_of(evaluator, export)
         if value is None:
             continue
-        if len(value) <= COUNTED_BYTES_MAX:
+        limit = indexed.get(export, COUNTED_BYTES_MAX)
+        if len(value) <= limit:
             fitting[export.name] = Raw(value)
         else:  # omit the varying size from the message, so that repeats are deduplicated
-            why = ValueError(f"an export that aggregates use must be at most {COUNTED_BYTES_MAX} bytes")
+            why = ValueError(f"an export that aggregates use must be at most {limit} bytes")
             evaluator.record_failure(f"export {export.name}", why, function=export.function)
     return canonical_json.encode(fitting)
 
 
+def outgrows_index(evaluator: Evaluator, indexed: Mapping[Export, int], written: frozenset[str]) -> bool:
+    """Return whether uncommitted writes to these fields leave an indexed export above its size limit or step budget."""
+    for export, limit in indexed.items():
+        encode = partial(_encoded, evaluator, export)
+        value, error = evaluator.preview(f"size of export {export.name}", encode, EXPORT_STEPS_MAX, written)
+        if isinstance(error, Exhausted) or len(value or b"") > limit:
+            return True
+    return False
+
+
+def _encoded(evaluator: Evaluator, export: Export) -> bytes:
+    result: Any = export.function(evaluator.document)
+    charge_traversal(result)
+    return canonical_json.encode(export.type.to_json(export.type.admit(result)))
+
+
 def _value_of(evaluator: Evaluator, export: Export) -> bytes | None:
     def make() -> bytes:
-        result: Any = export.function(evaluator.document)
-        charge_traversal(result)
-        value = canonical_json.encode(export.type.to_json(export.type.admit(result)))
+        value = _encoded(evaluator, export)
         if len(value) > EXPORT_BYTES_MAX:
             raise ValueError(f"an export must be at most {EXPORT_BYTES_MAX} bytes, not {len(value)}")
         return value

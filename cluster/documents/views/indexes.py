@@ -279,13 +279,11 @@ class Index:
         """Replace a document's rows. Returns the rows that were removed or added."""
         if gone == come:
             return NO_ITEMS
-        for row in gone:
-            self._bytes -= ROW_BYTES + len(row[-1])
-            if self._rows is not None:
+        self._bytes += _size_of(come) - _size_of(gone)
+        if self._rows is not None:
+            for row in gone:
                 self._rows.remove(row)
-        for row in come:
-            self._bytes += ROW_BYTES + len(row[-1])
-            if self._rows is not None:
+            for row in come:
                 self._rows.add(row)
         if self._bytes > INDEX_BYTES_MAX:
             self._rows = None
@@ -374,6 +372,11 @@ class MergedPage:
         if self._next != before._next:
             patch.append({"op": "replace", "path": "/next", "value": self._next})
         return patch
+
+
+def _size_of(rows: list[Row]) -> int:
+    """Return the memory that one document's rows use. They share its exported value."""
+    return ROW_BYTES * len(rows) + len(rows[0][-1]) if rows else 0
 
 
 def _found(row: Row) -> dict[str, Any]:

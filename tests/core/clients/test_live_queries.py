@@ -310,7 +310,7 @@ def test_a_page_goes_on_when_new_code_shows_everybody_only_their_own() -> None:
 
 def test_pages_say_how_many_documents_they_lack_also_if_none_of_their_rows_has_changed() -> None:
     world, client = started(shards=2)
-    deploy(world, SOURCE.read_text().replace("Given(self.name,", "Given(self.name * (5_000 if self.number > 100 else 1),"))
+    deploy(world, SOURCE.read_text().replace("Given(self.name,", "Given([self.name][self.number > 100],"))
     page = Page(client, limit=3)
     world.run_until(lambda: page.look() is not None and page.view["complete"])
     for key, number in (("k7", 101), ("new", 102)):

@@ -9,7 +9,7 @@ import pytest
 from cluster.documents.deploy.edition_changes import CHANGES
 from tests.documents.conftest import Stage, loaded
 
-HEAD = """from cluster import Command, Document, Maybe, Principal, Record, Request, Table, anyone, field, on
+HEAD = """from cluster import Command, Document, Maybe, Principal, Record, Request, Table, anyone, field, on, read
 class Open(Record):
     option: str = ""
 class Vote(Record):
@@ -46,6 +46,10 @@ SAMPLES = {
     "`*=`": "        self.numbers *= 2\n",
     "loop over a list": "        for _ in self.numbers:\n            self.numbers.clear()\n",
     "schedule again": "        ctx.cron('0 9 * * *', self.go, id='go')\n",
+    "too large for its index": PASS
+    + "    @read.export\n    def count(self) -> int:\n        return 0\n"
+    + "from cluster import Aggregate, measure\n"
+    + "class Polls(Aggregate, source=Poll.count):\n    gate = anyone\n    every = measure.index()\n",
     "`import a.b`": PASS + "import collections.abc\n",
     "an adoption": PASS + "    @on.adopt\n    def take(self, ctx: Command, guest: Principal) -> None:\n" + PASS,
 }
