@@ -89,9 +89,9 @@ def deploy(
     The code runs in the edition that it pins. Without a pin, a space keeps its edition, and a new space gets the newest one
     that the cluster supports.
 
-    The command asks for confirmation if the new code removes a field that holds data, or removes a name that clients can read.
-    Without a terminal, dropping data requires --drop-fields. To keep the data of a renamed field, declare its old name with
-    `was`.
+    The command asks for confirmation if the new code removes a field that holds data, removes a name that clients can read,
+    or shows a field to more viewers. Without a terminal it warns, and dropping data requires --drop-fields. To keep the data of
+    a renamed field, declare its old name with `was`.
 
     Python code runs in the node processes with their privileges, so deploy only code that you trust. WebAssembly code runs in a
     sandbox, which is defense in depth and not a guaranteed boundary against a hostile author (see "Trust in document code" in
@@ -228,9 +228,9 @@ def may_drop(judged: Any, drop_fields: bool, force: bool, was: str) -> bool:
     loses = bool(judged.fields_dropped) and not drop_fields
     # Nodes of earlier releases return only the field names.
     told = "\n".join(judged.warnings) or f"documents would lose {', '.join(judged.fields_dropped)}; a renamed field needs {was}"
-    if not loses and (force or not judged.warnings):
+    if not loses and not judged.warnings:
         return drop_fields
-    asks = not wants_json() and in_terminal()
+    asks = not wants_json() and in_terminal() and (loses or not force)
     if asks or not loses:
         say(told, "yellow")
         if not asks or typer.confirm("Deploy anyway?", err=True):
@@ -269,29 +269,35 @@ def rollback(
     Otherwise the document keeps running the withdrawn code until a later deployment.
 
     Reverted documents lose the fields that exist only in the withdrawn code, including values that a hook migrated from older
-    fields. In a terminal, the command lists these fields and asks for confirmation.
+    fields. In a terminal, the command lists these fields and asks for confirmation. It also asks before the earlier code
+    shows a field to more viewers; without a terminal, it only warns.
 
-    Exit codes: 0 success. 3 no node is reachable. 4 there is no earlier code, or you declined to drop fields. 5 outcome
+    Exit codes: 0 success. 3 no node is reachable. 4 there is no earlier code, or you declined. 5 outcome
     unknown: check `moot space show NAME`.
 
     Example: moot space rollback guestbook
     """
     checked_space(name)
-    asks = drop_fields is None and not wants_json() and in_terminal()
-    answer = cluster.ask("RollbackSpace", space=name, keep_fields=asks or drop_fields is False)
+    asks = not wants_json() and in_terminal()
+    keep_fields = asks if drop_fields is None else not drop_fields
+    answer = cluster.ask("RollbackSpace", space=name, keep_fields=keep_fields, keep_audience=asks)
+    say_warnings(list(answer.warnings))
     if answer.held_back:
-        would = f"documents would lose {', '.join(answer.fields_dropped)}, with all values"
-        if not asks or not typer.confirm(f"{would}. Roll back?", err=True):
+        loses = keep_fields and bool(answer.fields_dropped)
+        would = "more viewers may see these fields"
+        if loses:
+            would = f"documents would lose {', '.join(answer.fields_dropped)}, with all values"
+        if not asks or (loses and drop_fields is False) or not typer.confirm(f"{would}. Roll back?", err=True):
             raise CommandFailed(
                 would,
                 state="nothing was changed",
-                next_step=f"moot space rollback {name} --drop-fields",
+                next_step=f"moot space rollback {name} --drop-fields" if loses else "",
                 code=Exit.REFUSED,
-                reason="FIELDS_LOST",
+                reason="FIELDS_LOST" if loses else "NOT_AGREED",
             )
         answer = cluster.ask("RollbackSpace", space=name)
     row = {**row_of(answer.space), "returns": answer.returns, "fields_dropped": list(answer.fields_dropped)}
-    if_json(row)
+    if_json(row | {"warnings": list(answer.warnings)})
     say(styled(name, "bold") + f" runs {row['code_hash'][:12]} again (deployment {row['deployments']})")
     if answer.returns:
         say("documents that have the withdrawn code revert on their next use")

@@ -3308,8 +3308,8 @@ class DeploySpaceResponse(_message.Message):
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Warnings about data that will be lost, and about names in the view that clients can read now but that the new code removes.
-        Each warning includes the file, the line and a suggested fix.
+        """Warnings about data that will be lost, fields that more viewers may see, and names in the view that clients can read now
+        but that the new code removes. Each warning includes the file, the line and a suggested fix.
         """
 
     def __init__(
@@ -3336,19 +3336,25 @@ class RollbackSpaceRequest(_message.Message):
 
     SPACE_FIELD_NUMBER: _builtins.int
     KEEP_FIELDS_FIELD_NUMBER: _builtins.int
+    KEEP_AUDIENCE_FIELD_NUMBER: _builtins.int
     space: _builtins.str
     """The name of the space."""
     keep_fields: _builtins.bool
     """If true, the call changes nothing when the rollback would remove fields from documents, and the response sets `held_back`."""
+    keep_audience: _builtins.bool
+    """If true, the call changes nothing when the rollback would show fields to more viewers, and the response sets `held_back`.
+    Releases before 0.5 ignore it.
+    """
     def __init__(
         self,
         *,
         space: _builtins.str = ...,
         keep_fields: _builtins.bool = ...,
+        keep_audience: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["keep_fields", b"keep_fields", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["keep_audience", b"keep_audience", "keep_fields", b"keep_fields", "space", b"space"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3364,12 +3370,13 @@ class RollbackSpaceResponse(_message.Message):
     RETURNS_FIELD_NUMBER: _builtins.int
     FIELDS_DROPPED_FIELD_NUMBER: _builtins.int
     HELD_BACK_FIELD_NUMBER: _builtins.int
+    WARNINGS_FIELD_NUMBER: _builtins.int
     returns: _builtins.bool
     """Whether documents that run the withdrawn code revert to the previous code the next time they are used. If false, they keep
     the withdrawn code until a later deployment.
     """
     held_back: _builtins.bool
-    """Whether the rollback was skipped because documents would lose `fields_dropped` and the request set `keep_fields`."""
+    """Whether the rollback was skipped because of `keep_fields` or `keep_audience`."""
     @_builtins.property
     def space(self) -> Global___Space:
         """The space after the rollback."""
@@ -3378,6 +3385,10 @@ class RollbackSpaceResponse(_message.Message):
     def fields_dropped(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The fields that documents lose when they revert."""
 
+    @_builtins.property
+    def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """A warning for each field that more viewers may see after the rollback."""
+
     def __init__(
         self,
         *,
@@ -3385,10 +3396,11 @@ class RollbackSpaceResponse(_message.Message):
         returns: _builtins.bool = ...,
         fields_dropped: _abc.Iterable[_builtins.str] | None = ...,
         held_back: _builtins.bool = ...,
+        warnings: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["space", b"space"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fields_dropped", b"fields_dropped", "held_back", b"held_back", "returns", b"returns", "space", b"space"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fields_dropped", b"fields_dropped", "held_back", b"held_back", "returns", b"returns", "space", b"space", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

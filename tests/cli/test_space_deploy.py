@@ -155,6 +155,20 @@ async def test_a_rollback_keeps_fields_when_told_to(node: ScriptedNode, tmp_path
     assert [asked["keep_fields"] for asked in node.asked("RollbackSpace")] == [True, False]
 
 
+@pytest.mark.parametrize(("terminal", "agrees"), [(False, False), (True, False), (True, True)])
+async def test_a_rollback_that_widens_an_audience_asks_only_in_a_terminal(
+    node: ScriptedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, terminal: bool, agrees: bool
+) -> None:
+    monkeypatch.setattr(space_deploy, "in_terminal", lambda: terminal)
+    monkeypatch.setattr(space_deploy.typer, "confirm", lambda *_, **__: agrees)
+    done = {"space": {"name": "note", "deployments": 3}, "returns": True, "warnings": ["the audience of salary grows"]}
+    node.answers["RollbackSpace"] = [done | {"held_back": terminal}, done]
+    result = await typed(node, tmp_path, "space", "rollback", "note", "--drop-fields")
+    assert result.code == (Exit.REFUSED if terminal and not agrees else Exit.DONE)
+    assert (result.out + result.err).count("the audience of salary grows") == 1
+    assert [asked["keep_audience"] for asked in node.asked("RollbackSpace")] == [terminal] + [False] * agrees
+
+
 async def test_a_space_shows_records_and_enums_and_counts_documents_once_after_a_rollback(
     node: ScriptedNode, tmp_path: Path
 ) -> None:

@@ -19,4 +19,5 @@ presence.py           Presence fields: ephemeral values that connections share
 sent_tables.py        detects tables in the types of messages and results
 schema.py             the JSON Schema of a class, for clients and generated stubs
 compatibility.py      compares two versions of a class and determines what needs an upgrade hook
+audience.py           finds the fields that more viewers may see after a change of code
 """

@@ -70,6 +70,7 @@ class Change:
     - `version`: the fields changed without a version increase, or the version decreased.
     - `armed`: a pending alarm or ask needs a handler that was removed.
     - `flow`: a suspended flow could not resume.
+    - `audience`: more viewers may see a stored value. This is only a warning.
     """
 
     where: str
@@ -174,9 +175,8 @@ def unread(old: Declaration, new: Declaration) -> list[Change]:
     before, after = document_schema(old), document_schema(new)
     gone = _shown(before) - _shown(after)
     records = after.get("$defs", {})
-    fix = "update the clients, or expose it under both names"
     return [
-        Change(name, "message", f"clients of the deployed version may still read {name}", fix)
+        Change(name, "message", f"clients of the deployed version may still read {name}", "update the clients first")
         for name in sorted(gone)
         if "." not in name or name.partition(".")[0] in records
     ]

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable
 from itertools import starmap
 from typing import Final
 
+from cluster.documents.declaration.audience import widened
 from cluster.documents.declaration.compatibility import (
     Change,
     carried,
@@ -143,6 +144,13 @@ def names_gone(before: Program, after: Program) -> list[str]:
         return []
     changes = unread(before.declaration, after.declaration)
     return [str(finding) for finding in _located(changes, after, before)]
+
+
+def audiences_grown(before: Program, after: Program) -> list[str]:
+    """Return a warning, with file and line, for each field that more viewers may see under the new code."""
+    if not isinstance(before, DocumentProgram) or not isinstance(after, DocumentProgram):
+        return []
+    return [str(finding) for finding in _located(widened(before.declaration, after.declaration), after, before)]
 
 
 def _located(changes: Iterable[Change], after: DocumentProgram, *before: Program | None) -> list[Finding]:

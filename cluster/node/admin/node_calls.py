@@ -68,6 +68,7 @@ ADDED: Final = {
     "ChangeStanding": {"nodes": 3},
     "PoisonCommand": {"pending": 3, "epoch": 3},
     "DeploySpace": {"warnings": 2},
+    "RollbackSpace": {"warnings": 4},
     "ListSpaces": {"exposures": 3},
     "GetUsage": {"steps_read": 2},
     "EraseDocument": {"archive_keeps_versions": 2, "key_clear_ms": 3},

@@ -23,6 +23,7 @@ from cluster.documents.deploy.editions import EDITIONS
 from cluster.documents.deploy.same_code import as_deployed
 from cluster.documents.deploy.spelling import spelt_for
 from cluster.documents.deploy.version_check import (
+    audiences_grown,
     author_file,
     check_successor,
     document_place,
@@ -174,7 +175,7 @@ async def _compare(context: AdminContext, space: Space, after: Program, plan: Pl
     warnings: list[str] = []
     if newest.code_hash != after.code_hash:
         await _check_follows(context, space, newest, predecessors, after, force=request["force"])
-        warnings = names_gone(newest, after)
+        warnings = [*audiences_grown(newest, after), *names_gone(newest, after)]
     ending = {name: None for before in predecessors for name in fields_dropped(before, after)}
     dropped = [*ending] if request["drop_fields"] else await _held(context, space, [*ending], plan)
     if (refusal := values_lost(predecessors, after, dropped)) is not None:
@@ -320,14 +321,14 @@ async def roll_back_space(context: AdminContext, request: Row) -> Row:
     _check_language(context, space.name, python=not target.engine)
     returns = goes_back(newest, target)
     dropped = fields_dropped(newest, target) if returns else ()
-    if dropped and request["keep_fields"]:
-        row = _space_row(context.core, space)
-        return {"space": row, "returns": returns, "fields_dropped": list(dropped), "held_back": True}
+    warnings = audiences_grown(newest, target) if returns else []
+    effects = {"returns": returns, "fields_dropped": list(dropped), "warnings": warnings}
+    if (dropped and request["keep_fields"]) or (warnings and request.get("keep_audience")):
+        return {"space": _space_row(context.core, space), "held_back": True, **effects}
     message = {"space": space.name, "returns": returns, "expected": space.deployments}
     answer = await context.system_document.send("rollback", message)
     await wait_until_known(context, answer["version"], before.code_hash)
-    row = _space_row(context.core, metadata.space(space.name))
-    return {"space": row, "returns": returns, "fields_dropped": list(dropped)}
+    return {"space": _space_row(context.core, metadata.space(space.name)), **effects}
 
 
 async def retry_upgrades(context: AdminContext, request: Row) -> Row:

@@ -36,9 +36,11 @@ def test_new_rules_wait_until_every_node_has_them() -> None:
         spaces._check_releases(mixed, NEW)
 
 
-async def test_a_rollback_that_may_drop_nothing_names_the_fields_and_changes_nothing() -> None:
+@pytest.mark.parametrize("keep_fields", [True, False])
+async def test_a_rollback_that_is_held_back_names_the_fields_and_changes_nothing(keep_fields: bool) -> None:
     node = SimulatedNode(0, 1_900_000_000_000, None)
-    node.deploy("note", bundle.from_source(FIRST).encode())
+    public = FIRST.replace("anyone\n\n", "anyone, field\n\n").replace("''", "field.public('')")
+    node.deploy("note", bundle.from_source(public).encode())
     node.deploy("note", bundle.from_source(FIRST.replace("version=1", "version=2") + "    stars: int = 0\n").encode())
     before = node.core.metadata.space("note")
 
@@ -47,7 +49,10 @@ async def test_a_rollback_that_may_drop_nothing_names_the_fields_and_changes_not
 
     code = SimpleNamespace(run_long=run_long)
     context: Any = SimpleNamespace(core=node.core, code=code)  # without a system document: nothing may be sent to it
-    answer = await spaces.roll_back_space(context, {"space": "note", "keep_fields": True})
+    answer = await spaces.roll_back_space(
+        context, {"space": "note", "keep_fields": keep_fields, "keep_audience": not keep_fields}
+    )
+    assert ["the audience of text grows" in each for each in answer["warnings"]] == [True]
     assert (answer["held_back"], answer["fields_dropped"]) == (True, ["stars"])
     assert node.core.metadata.space("note") == before
 

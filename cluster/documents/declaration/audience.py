@@ -1,0 +1,75 @@
+"""Finds the fields that more viewers may see after a change of code. It compares the names of policies, not their bodies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from cluster.documents.declaration.compatibility import Change, carried
+from cluster.documents.declaration.declaration import Declaration
+from cluster.documents.declaration.document import anyone
+from cluster.documents.state import StateType
+from cluster.documents.state.conversion import PARTS, source_of
+from cluster.documents.state.record import RecordType
+from cluster.documents.state.tuples import FixedTupleType
+from cluster.documents.state.types import MembersType
+
+_ADVICE: Final = "check that the stored values may be shown"
+
+_Pair = tuple[str, Any, Any]
+"""The name of a field in the new code, and its old and new visibility."""
+
+
+def widened(old: Declaration, new: Declaration) -> list[Change]:
+    """Find the existing values whose audience may grow when documents move from `old` to `new`."""
+    changes = []
+    for name, was, now in _pairs(old, new):
+        before, after = _described(was), _described(now)
+        if before not in (after, "public") and after != "private":
+            reason = f"the audience of {name} {'grows' if before == 'private' or after == 'public' else 'may grow'}"
+            changes.append(Change(name, "audience", f"{reason}: it was {before}, and becomes {after}", _ADVICE))
+    if _described(old.gate) != "public" and _described(new.gate) == "public":
+        changes.append(Change("", "audience", "the audience of every visible field grows: the gate admits anyone", _ADVICE))
+    return list(dict.fromkeys(changes))
+
+
+def _described(visibility: Any) -> str:
+    if isinstance(visibility, str):
+        return visibility
+    return "public" if visibility in (None, anyone) else f"visible by the policy {getattr(visibility, '__name__', '')}"
+
+
+def _pairs(old: Declaration, new: Declaration) -> Iterator[_Pair]:
+    sources = carried(old, new).sources
+    seen: set[tuple[int, int]] = set()
+    for name, spec in new.fields.items():
+        if (before := old.fields.get(sources.get(name, name))) is not None:
+            yield name, before.visibility, spec.visibility
+            yield from _nested(before.type, spec.type, seen)  # even in a private field, because a view may show its records
+
+
+def _nested(old: StateType, new: StateType, seen: set[tuple[int, int]]) -> Iterator[_Pair]:
+    """Yield the record fields inside two versions of a type."""
+    old, new = old.without_none, new.without_none
+    if (id(old), id(new)) in seen:
+        return
+    seen.add((id(old), id(new)))
+    if isinstance(old, MembersType) and isinstance(new, MembersType):
+        for name, kind in new.fields.items():
+            if (source := source_of(old, new, name)) in old.fields:
+                yield f"{new.name}.{name}", _visibility(old, source), _visibility(new, name)
+                yield from _nested(old.fields[source], kind, seen)
+        return
+    for before, after in zip(_parts(old), _parts(new), strict=False):
+        yield from _nested(before, after, seen)
+
+
+def _visibility(kind: MembersType, name: str) -> Any:
+    return kind.visibility_of(name, viewing=True) if isinstance(kind, RecordType) else "public"
+
+
+def _parts(kind: StateType) -> list[StateType]:
+    """Return the types of a container's values. Keys cannot hold records."""
+    if isinstance(kind, FixedTupleType):
+        return list(kind.items)
+    return [part for name in PARTS if name != "key" and isinstance(part := getattr(kind, name, None), StateType)]
