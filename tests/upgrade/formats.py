@@ -122,6 +122,8 @@ _SINCE_4 = {
     "command require": "0.4.0: sent only while all nodes know it; after that, older releases are refused",
 }
 _SINCE_5 = {
+    "Update.overdraws": "0.5.0: only with log semantics 5, which older releases refuse",
+    "Update.doubt": "0.5.0: older releases ignore it or omit it; their values count as confirmed",
     "Held.labels": "0.5.0: older releases ignore it or drop it; it is then read from the copy's data again",
     "Held.healthy_ms": "0.5.0: older releases ignore it or drop it; the copy's time until expiry then starts again",
     "Held.reported": "0.5.0: older releases ignore it or drop it; a repeated split then replaces the replica",
@@ -263,6 +265,7 @@ RENAMED: Mapping[str, Mapping[str, str]] = {
 """Names are not in the bytes, so they may change. The names that a release had, by today's names."""
 
 INTERNAL: Mapping[str, str] = {
+    "cluster.shard.model.link_freshness": "a leader keeps it in memory",
     "cluster.client.credentials": "JSON web tokens, which have their own standard",
     "cluster.command_errors:Exit": "exit codes; docs/operations.md lists them",
     "cluster.documents": "values inside one process; the recorded store has what documents store",
