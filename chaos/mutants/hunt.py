@@ -22,7 +22,6 @@ from typing import Any
 from chaos.mutants import CATALOGUE
 from chaos.mutants.meant import MEANT
 from chaos.mutants.mutant import Mutant
-from chaos.privacy.cases import Case
 from chaos.privacy.matrix import Matrix
 from chaos.runaways.cells import Cell
 from chaos.runaways.simulation import measure
@@ -104,11 +103,11 @@ def hunt(name: str, first: int = 1, seeds_max: int = SEEDS_MAX) -> Caught:
 
 def _hunt_in_case(mutant: Mutant, seed: int) -> Caught:
     """Run the recorded case of a bug. One seed is enough, because it only chooses the secrets."""
-    case, began = Case.parse(mutant.case), time.process_time()
+    began = time.process_time()
     planted, plain = Matrix(seed), Matrix(seed)
     with mutant.planted():
-        planted.run_class(case.shape, [case])
-    plain.run_class(case.shape, [case])
+        planted.run_named(mutant.case)
+    plain.run_named(mutant.case)
     named, taken_s = (mutant.name, mutant.layer, mutant.story, mutant.case), time.process_time() - began
     found = next((failure for failure in planted.failures if failure.checker in MEANT[mutant.layer]), None)
     if found is None or plain.failures:

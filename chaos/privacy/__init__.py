@@ -14,6 +14,7 @@ watcher.py     a low-level watch with explicit control over credit and resumptio
 world.py       one run of one episode
 cases.py       test cases, and pairwise covering sets of them
 matrix.py      runs cases with their controls, and tracks coverage
+revocation/    tests of access that a document takes from a link
 
 README.md in this package explains how to run the tests and how to extend a dimension.
 """

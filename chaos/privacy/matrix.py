@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cache, partial
+from itertools import groupby
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -30,6 +31,8 @@ from chaos.privacy.cases import (
 from chaos.privacy.circumstances import CIRCUMSTANCES
 from chaos.privacy.classes import EXITS, RULES, VIEWER, Level, Shape
 from chaos.privacy.model import Script
+from chaos.privacy.revocation import cells as revocation
+from chaos.privacy.revocation.cells import Cell
 from chaos.privacy.source import source_of
 from chaos.privacy.variants import varied
 from chaos.privacy.world import Code, World, turned_away
@@ -47,9 +50,12 @@ TRIES_MAX: Final = 20
 
 
 class Failure(NamedTuple):
-    """A privacy test case that failed. `checker` is "noninterference", "patched views" or "controls"."""
+    """A privacy test case that failed.
 
-    case: Case
+    checker: "noninterference", "patched views", "revocation", "availability" or "controls".
+    """
+
+    case: Case | Cell
     checker: str
     report: str
 
@@ -97,6 +103,25 @@ class Matrix:
                     self.run_class(shape, [Case(shape, action, circumstance)])
                     if ((dimension, action), (EPISODE[1], circumstance)) in self.reached:
                         break
+
+    def run_named(self, name: str) -> None:
+        """Run the case that a failure names, or the revocation cells that match a pattern. Raises ValueError if none exists."""
+        if cells := revocation.matching(name):
+            self.run_revocations(cells)
+        else:
+            case = Case.parse(name)
+            self.run_class(case.shape, [case])
+
+    def run_revocations(self, cells: Iterable[Cell]) -> None:
+        """Run revocation cells, each of which counts as an episode."""
+        for guard, group in groupby(cells, lambda cell: cell.guard):
+            with revocation.loaded(guard) as code:
+                for cell in group:
+                    self.episodes += 1
+                    try:
+                        cell.check(code, self.seed)
+                    except Violation as violation:
+                        self._fail(cell, violation)
 
     def run_typescript(self, project: Path, *, every_episode: bool) -> None:
         """Build the TypeScript class in an empty directory, and run each of its slots. See `run_cover`."""
@@ -164,7 +189,7 @@ class Matrix:
         if reached:
             self.reached |= pairs_of_episode(case)
 
-    def _fail(self, case: Case, violation: Violation) -> None:
+    def _fail(self, case: Case | Cell, violation: Violation) -> None:
         self.failures.append(Failure(case, violation.checker, violation.what))
         self.on_failure(self.failures[-1])
 

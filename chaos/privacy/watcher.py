@@ -21,13 +21,15 @@ class Watcher:
 
     Its methods only submit operations and do not run the node, so several calls can arrive in one batch.
 
+    endings: the reasons for which the watch may fail.
     view: the view built from all deltas, or None until a full view has arrived.
     position: the view's epoch and index.
     deltas: the deltas received since the watch was last opened.
     """
 
-    def __init__(self, subject: Simulation, who: str) -> None:
+    def __init__(self, subject: Simulation, who: str, endings: tuple[str, ...] = ("PERMISSION_DENIED",)) -> None:
         self.who = who
+        self.endings = endings
         self.view: Any = None
         self.position: tuple[int, int] = NOWHERE
         self.deltas: list[Delta] = []
@@ -82,7 +84,7 @@ class Watcher:
     def _take(self, events: list[Reply | Delta]) -> None:
         for event in events:
             if event.failure is not None:
-                assert event.failure.reason == "PERMISSION_DENIED", f"the watch of {self.who} failed: {event.failure}"
+                assert event.failure.reason in self.endings, f"the watch of {self.who} failed: {event.failure}"
                 self.is_open = False
             elif isinstance(event, Delta):
                 body = msgspec.json.decode(event.body)

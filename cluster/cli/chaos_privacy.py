@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import shlex
 import tempfile
 from pathlib import Path
@@ -44,6 +45,7 @@ def privacy(
     """
     from chaos.privacy.cases import Case
     from chaos.privacy.matrix import Failure, Matrix
+    from chaos.privacy.revocation.cells import all_cells, covering_cells, matching
     from chaos.privacy.source import source_of
 
     def tell(failure: Failure) -> None:
@@ -52,7 +54,9 @@ def privacy(
         err.print(f"{failure}\n  {again}", soft_wrap=True, markup=False)
 
     matrix, unreached = Matrix(seed, tell), []
-    if case:
+    if cells := matching(case):
+        matrix.run_revocations(cells)
+    elif case:
         try:
             one = Case.parse(case)
         except ValueError as error:
@@ -64,6 +68,7 @@ def privacy(
             matrix.run_typescript(Path(project), every_episode=not quick)
     else:
         matrix.run_cover(every_episode=not quick)
+        matrix.run_revocations(covering_cells(random.Random(seed)) if quick else all_cells())
         unreached = [" with ".join(f"{dimension} {value!r}" for dimension, value in pair) for pair in matrix.unreached]
     failures = [{"case": str(each.case), "checker": each.checker, "report": each.report} for each in matrix.failures]
     refused = {"/".join(shape): reason for shape, reason in matrix.refused.items()}

@@ -1,0 +1,136 @@
+"""The ways in which a principal tries to use a document in a revocation test.
+
+A probe has two phases. Its function runs before the secret is stored, and opens any watch or link that must predate the
+revocation. It returns an `Attempt`, which runs afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cache, partial
+from typing import Final
+
+import msgspec
+
+from chaos.privacy.revocation.world import DENIALS, World, request, secret_of
+from chaos.privacy.watcher import Watcher
+from cluster.documents import sent_values
+from cluster.documents.runtime import HTTP_CHANNEL
+from cluster.documents.views.indexes import PAGE_SIZE_DEFAULT, Question
+from cluster.session.operations import Kind
+from cluster.simulate import Simulation
+from cluster.simulate.http import Http
+
+Attempt = Callable[[], bool]
+"""Returns whether the principal received the secret or changed the document."""
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """One way to use a document.
+
+    prepare: takes the world, the document and the principal.
+    excludes: the circumstances that cannot occur with this probe, or in which it may lag behind the source.
+    """
+
+    prepare: Callable[[World, Simulation, str], Attempt]
+    excludes: tuple[str, ...] = ()
+
+
+def _response(target: Simulation, who: str, kind: Kind, channel: str = "", payload: object = None) -> bytes | None:
+    """Return the body of the reply, or None if the request was denied."""
+    reply = request(target, who, kind, channel, payload)
+    assert reply.failure is None or reply.failure.reason in DENIALS, f"the request of {who} failed: {reply.failure}"
+    return None if reply.failure else reply.payload
+
+
+def _reveals(subject: Simulation, body: bytes | None) -> bool:
+    return secret_of(subject).encode() in (body or b"")
+
+
+def _read(world: World, subject: Simulation, who: str) -> Attempt:
+    return lambda: _reveals(subject, _response(subject, who, Kind.READ))
+
+
+def _command(kind: Kind, channel: str, world: World, subject: Simulation, who: str) -> Attempt:
+    return lambda: _response(subject, who, kind, channel) is not None
+
+
+def _http(world: World, subject: Simulation, who: str) -> Attempt:
+    def run(method: str, payload: bytes) -> object:
+        body = _response(subject, who, Kind.READ, HTTP_CHANNEL, payload)
+        if body is None:
+            raise PermissionError
+        return msgspec.json.decode(body)
+
+    def attempt() -> bool:
+        try:
+            return secret_of(subject) in Http(run).get("/secret").text
+        except PermissionError:
+            return False
+
+    return attempt
+
+
+def _query(world: World, subject: Simulation, who: str) -> Attempt:
+    page = sent_values.encode_arguments(Question({}, None, None, PAGE_SIZE_DEFAULT, False, ""))
+    return lambda: _reveals(subject, _response(subject, who, Kind.QUERY, "Lines.mine", page))
+
+
+def _watch(world: World, subject: Simulation, who: str, *, resumed: bool = False) -> Attempt:
+    """Every delta counts, because a later one could take the secret back."""
+    watcher = Watcher(subject, who, DENIALS)
+    if resumed:
+        _open(subject, watcher)
+        watcher.drop()
+
+    def attempt() -> bool:
+        _open(subject, watcher)
+        return any(_reveals(subject, delta.body) for delta in watcher.deltas)
+
+    return attempt
+
+
+def _open_watch(world: World, subject: Simulation, who: str) -> Attempt:
+    """The watch must end or lose the secret. A client whose watch has ended opens another."""
+    watcher = Watcher(subject, who, DENIALS)
+    _open(subject, watcher)
+
+    def attempt() -> bool:
+        if not watcher.is_open:
+            return _watch(world, subject, who)()
+        return _reveals(subject, msgspec.json.encode(watcher.view))
+
+    return attempt
+
+
+def _open(subject: Simulation, watcher: Watcher) -> None:
+    watcher.open()
+    subject.settle()
+
+
+def _new_link(world: World, subject: Simulation, who: str) -> Attempt:
+    reader = cache(partial(world.add_reader, subject, who))
+    return lambda: reader().state["first"] == secret_of(subject)
+
+
+def _through_reader(world: World, subject: Simulation, who: str) -> Attempt:
+    reader = world.add_reader(subject, who)
+    return lambda: _reveals(subject, _response(reader, who, Kind.READ))
+
+
+PROBES: Final = {
+    "read": Probe(_read),
+    "new watch": Probe(_watch),
+    "resumed watch": Probe(partial(_watch, resumed=True)),
+    "open watch": Probe(_open_watch, ("evicted", "restarted")),  # a watch keeps its document in memory
+    "write": Probe(partial(_command, Kind.SEND, "erase")),
+    "deleting message": Probe(partial(_command, Kind.SEND, "discard")),
+    "deletion": Probe(partial(_command, Kind.DELETE, "")),
+    "http": Probe(_http),
+    "query": Probe(_query, ("cut off",)),  # a query does not load the documents that it lists
+    "new link": Probe(_new_link),
+    "open link": Probe(_through_reader),
+    "relayed read": Probe(_through_reader),
+}
