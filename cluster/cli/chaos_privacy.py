@@ -20,7 +20,7 @@ def privacy(
     seed: Annotated[int, typer.Option("--seed", help="Random seed for the classes and secrets.", min=0)] = 1,
     quick: Annotated[bool, typer.Option("--quick", help="Run one episode per class instead of all.")] = False,
     case: Annotated[
-        str, typer.Option("--case", help="Single case to run, as named in a failure report. Its class is printed.")
+        str, typer.Option("--case", help="Case to run, as named in a failure report, or a pattern of revocation cells.")
     ] = "",
     typescript: Annotated[
         Path | None,
@@ -37,6 +37,7 @@ def privacy(
     The command generates document classes that cover all pairs of four dimensions: where a secret is stored, the rule that
     hides it, how the rule is written, and the path by which it could leak. It runs each class through scripted sequences of
     commands, called episodes. Every episode runs twice with different hidden values, and a viewer must receive identical bytes.
+    It also revokes access at the source of a link while a document is evicted, full, frozen, out of balance or cut off.
     A full run takes about ten minutes, and --quick half a minute.
 
     Exit codes: 0 no case failed. 1 one failed, or a pair was never reached. 2 no such case.

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from textwrap import indent
 from typing import Final
 
-_MODULE: Final = """from moot import Aggregate, Command, Document, Principal, Record, Table, anyone, field, link, measure, on, read
+_MODULE: Final = """
+from moot import Aggregate, Command, Document, Principal, Record, Table, anyone, field, link, measure, on, read
 
 class Line(Record):
     text: str

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -58,11 +58,11 @@ def _command(kind: Kind, channel: str, world: World, subject: Simulation, who: s
 
 
 def _http(world: World, subject: Simulation, who: str) -> Attempt:
-    def run(method: str, payload: bytes) -> object:
+    def run(method: str, payload: bytes) -> dict[str, Any]:
         body = _response(subject, who, Kind.READ, HTTP_CHANNEL, payload)
         if body is None:
             raise PermissionError
-        return msgspec.json.decode(body)
+        return msgspec.json.decode(body, type=dict[str, Any])
 
     def attempt() -> bool:
         try:
