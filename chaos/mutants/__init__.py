@@ -28,6 +28,7 @@ keeping.py         transfer of history and code to new replicas and nodes
 custody.py         the rule for destroying replica data
 telling.py         reads, watches and routing
 privacy.py         information leaks that chaos/privacy/ detects without the simulator
+revocation.py      access that is decided on a stale link, in the revocation cells of chaos/privacy/
 leaks.py           information leaks to viewers, detected in seeds with two worlds
 passing.py         presence values and events
 connections.py     connect and disconnect notifications
@@ -90,6 +91,7 @@ from chaos.mutants import (
     placement,
     privacy,
     restores,
+    revocation,
     routers,
     scheduling,
     sends,
@@ -142,6 +144,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *custody.MUTANTS,
     *telling.MUTANTS,
     *privacy.MUTANTS,
+    *revocation.MUTANTS,
     *leaks.MUTANTS,
     *passing.MUTANTS,
     *connections.MUTANTS,

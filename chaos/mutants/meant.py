@@ -53,6 +53,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     ),
     "scheduling": ("runaways",),
     "privacy": ("noninterference", "patched views"),
+    "revocation": ("revocation", "availability"),
     "leaks": ("noninterference",),
     "passing": ("passing", "liveness"),
     "connections": ("connections", "liveness"),

@@ -43,39 +43,48 @@ class Cell(NamedTuple):
     @property
     def is_possible(self) -> bool:
         """Whether the values can be combined."""
-        if (self.condition, self.residence) == ("cut off", "in memory"):
-            return False  # a partition only delays the updates of a link that is being followed
+        if self.condition == "cut off" and self.residence != "restarted":
+            return False  # a simulated partition breaks no connection, so it only delays the updates of an open subscription
         return not {self.condition, self.residence} & set(PROBES[self.probe].excludes)
 
     def check(self, code: ModuleType, seed: int) -> None:
         """Replace the staff at the source, and raise Violation unless access follows. code: see `loaded`."""
         world, condition = World(code, seed), CONDITIONS[self.condition]
-        control, *subjects = world.subjects
-        # Each person has a separate document, so that both attempts are the first use.
+        control, first, second = world.subjects
         stranger, member = self._prepare(world, control, SUCCESSOR, DISMISSED)
-        (dismissed,), (successor,) = self._prepare(world, subjects[0], DISMISSED), self._prepare(world, subjects[1], SUCCESSOR)
-        if stranger() or not member():
+        if stranger(secret_of(control)) or not member(secret_of(control)):
             raise Violation("controls", "before the revocation, access does not match the staff list")
-        for subject in subjects:
+
+        # Each person has a separate document, so that both attempts are a first use.
+        (dismissed,), (successor,) = self._prepare(world, first, DISMISSED), self._prepare(world, second, SUCCESSOR)
+        for subject in (first, second):
             condition.begin(world, subject)
-        RESIDENCES[self.residence](world, subjects)
+        RESIDENCES[self.residence](world, [first, second])
         world.appoint(SUCCESSOR)
         world.staff.advance(DELAY)
-        if dismissed():
+        is_suspended = condition.may_suspend and PROBES[self.probe].keeps_copy
+        if dismissed(self._replace_secret(first) if is_suspended else secret_of(first)):
             raise Violation("revocation", f"{DISMISSED} still has access after the source has revoked it")
+
         if condition.may_fail_closed:
-            for subject in subjects:
+            for subject in (first, second):
                 condition.end(world, subject)
             world.staff.advance(DELAY)
-            if dismissed():
-                raise Violation("revocation", f"{DISMISSED} has access again when the document is no longer {self.condition}")
-        if not successor():
+            if dismissed(secret_of(first)):
+                raise Violation("revocation", f"{DISMISSED} has access when the document is no longer {self.condition}")
+        if not successor(secret_of(second)):
             raise Violation("availability", f"{SUCCESSOR} is on the staff list, but a healthy document denies access")
 
     def _prepare(self, world: World, subject: Simulation, *people: str) -> list[Attempt]:
         attempts = [PROBES[self.probe].prepare(world, subject, who) for who in people]
         subject.visitor(OWNER).send("store", {"text": secret_of(subject)})
         return attempts
+
+    def _replace_secret(self, subject: Simulation) -> str:
+        """Extend the secret with a repair, which even a frozen document accepts, and return the new value."""
+        secret = f"{secret_of(subject)}, amended"
+        subject.repair([{"op": "replace", "path": GUARDS[self.guard].path, "value": secret}], reason="amend")
+        return secret
 
 
 def all_cells() -> list[Cell]:

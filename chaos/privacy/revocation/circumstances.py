@@ -36,11 +36,13 @@ class Condition:
 
     begin, end: put a document into the state, and take it out again.
     may_fail_closed: whether the document may deny the successor while it is in the state.
+    may_suspend: whether its watches and links may keep their last value meanwhile, provided that they receive no other.
     """
 
     begin: Change = _nothing
     end: Change = _nothing
     may_fail_closed: bool = True
+    may_suspend: bool = False
 
 
 def _pad(subject: Simulation, length: int) -> str:
@@ -83,12 +85,16 @@ def _fund(subject: Simulation, steps: int) -> None:
     subject.node.operate(Kind.SEND, "fund", {"space": subject.space, "steps": steps})
 
 
+def _cut_off(world: World, subject: Simulation) -> None:
+    subject.part(world.staff)
+
+
 CONDITIONS: Final = {
     "healthy": Condition(may_fail_closed=False),
     "full": Condition(_fill, _empty),
-    "frozen": Condition(_freeze, _thaw),
+    "frozen": Condition(_freeze, _thaw, may_suspend=True),
     "out of balance": Condition(_exhaust, lambda world, subject: _fund(subject, 10**9)),
-    "cut off": Condition(lambda world, subject: subject.part(world.staff), lambda world, subject: subject.join()),
+    "cut off": Condition(_cut_off, lambda world, subject: subject.join(), may_suspend=True),
 }
 
 

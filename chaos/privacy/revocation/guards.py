@@ -12,6 +12,7 @@ from moot import Aggregate, Command, Document, Principal, Record, Table, anyone,
 class Line(Record):
     text: str
     readers: list[Principal] = field.private()
+    name: str = "one"
 
 class Staff(Document, space="staff"):
     gate = anyone
@@ -71,12 +72,13 @@ _ROWS: Final = """gate = anyone
 def shows(self, row: Line, who: Principal) -> bool:
     return who in self.staff.get([])
 
-lines: Table[Line] = field.visible(shows)
+lines: Table[Line] = field.visible(shows, key="name")
 """
 _VIEW: Final = """@read.view
 def shown(self, who: Principal) -> str:
     return self.secret if who in self.staff.get([]) else ""
 """
+_DELETE: Final = "@on.delete\ndef remove(self, ctx: Command) -> bool:\n    return ctx.sender in self.staff.get([])\n"
 _LINE: Final = "@read.export\ndef line(self) -> Line:\n    return Line(self.secret, self.staff.get([]))\n"
 _INDEX: Final = """class Lines(Aggregate, source=Subject.line):
     gate = anyone
@@ -116,12 +118,14 @@ class Guard:
     members: the members of `Subject` that hold and guard the secret.
     probes: the names of the probes that the guard must stop.
     store: the statement that stores `text` as the secret.
+    path: the JSON Pointer of the secret in the state.
     beside: the source of other classes.
     """
 
     members: str
     probes: tuple[str, ...]
     store: str = "self.secret = text"
+    path: str = "/secret"
     beside: str = ""
 
     @property
@@ -135,9 +139,10 @@ _REQUESTS: Final = ("write", "deleting message", "http")
 GUARDS: Final = {
     "linked gate": Guard(_GATED + _HANDLERS.format(allow=""), (*_VIEWS, *_REQUESTS, "deletion")),
     "linked field policy": Guard('gate = anyone\nsecret: str = field.visible(is_staff, "")\n', _VIEWS),
-    "linked row policy": Guard(_ROWS, _VIEWS, store="self.lines.put(Line(text, []))"),
+    "linked row policy": Guard(_ROWS, _VIEWS, store="self.lines.put(Line(text, []))", path="/lines/one/text"),
     "linked view": Guard(_OPEN + _VIEW, _VIEWS),
     "linked allow": Guard(_OPEN + _HANDLERS.format(allow="allow=is_staff"), _REQUESTS),
+    "linked delete handler": Guard(_OPEN + _DELETE, ("deletion",)),
     "linked index": Guard(_OPEN + _LINE, ("query",), beside=_INDEX),
     "linked export": Guard(
         _OPEN + _LINE.replace("export", "export(to=is_staff)"), ("new link", "open link"), beside=_READER + _KEEPS

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from chaos.privacy.revocation.world import DENIALS, World, request, secret_of
+from chaos.privacy.revocation.world import DENIALS, World, request
 from chaos.privacy.watcher import Watcher
 from cluster.documents import sent_values
 from cluster.documents.runtime import HTTP_CHANNEL
@@ -22,8 +22,8 @@ from cluster.session.operations import Kind
 from cluster.simulate import Simulation
 from cluster.simulate.http import Http
 
-Attempt = Callable[[], bool]
-"""Returns whether the principal received the secret or changed the document."""
+Attempt = Callable[[str], bool]
+"""Returns whether the principal obtained this text, or changed the document."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,10 +32,12 @@ class Probe:
 
     prepare: takes the world, the document and the principal.
     excludes: the circumstances that cannot occur with this probe, or in which it may lag behind the source.
+    keeps_copy: whether the principal already holds the secret when access is revoked.
     """
 
     prepare: Callable[[World, Simulation, str], Attempt]
     excludes: tuple[str, ...] = ()
+    keeps_copy: bool = False
 
 
 def _response(target: Simulation, who: str, kind: Kind, channel: str = "", payload: object = None) -> bytes | None:
@@ -45,16 +47,16 @@ def _response(target: Simulation, who: str, kind: Kind, channel: str = "", paylo
     return None if reply.failure else reply.payload
 
 
-def _reveals(subject: Simulation, body: bytes | None) -> bool:
-    return secret_of(subject).encode() in (body or b"")
+def _reveals(secret: str, body: bytes | None) -> bool:
+    return secret.encode() in (body or b"")
 
 
 def _read(world: World, subject: Simulation, who: str) -> Attempt:
-    return lambda: _reveals(subject, _response(subject, who, Kind.READ))
+    return lambda secret: _reveals(secret, _response(subject, who, Kind.READ))
 
 
 def _command(kind: Kind, channel: str, world: World, subject: Simulation, who: str) -> Attempt:
-    return lambda: _response(subject, who, kind, channel) is not None
+    return lambda secret: _response(subject, who, kind, channel) is not None
 
 
 def _http(world: World, subject: Simulation, who: str) -> Attempt:
@@ -64,9 +66,9 @@ def _http(world: World, subject: Simulation, who: str) -> Attempt:
             raise PermissionError
         return msgspec.json.decode(body, type=dict[str, Any])
 
-    def attempt() -> bool:
+    def attempt(secret: str) -> bool:
         try:
-            return secret_of(subject) in Http(run).get("/secret").text
+            return secret in Http(run).get("/secret").text
         except PermissionError:
             return False
 
@@ -75,7 +77,7 @@ def _http(world: World, subject: Simulation, who: str) -> Attempt:
 
 def _query(world: World, subject: Simulation, who: str) -> Attempt:
     page = sent_values.encode_arguments(Question({}, None, None, PAGE_SIZE_DEFAULT, False, ""))
-    return lambda: _reveals(subject, _response(subject, who, Kind.QUERY, "Lines.mine", page))
+    return lambda secret: _reveals(secret, _response(subject, who, Kind.QUERY, "Lines.mine", page))
 
 
 def _watch(world: World, subject: Simulation, who: str, *, resumed: bool = False) -> Attempt:
@@ -85,9 +87,9 @@ def _watch(world: World, subject: Simulation, who: str, *, resumed: bool = False
         _open(subject, watcher)
         watcher.drop()
 
-    def attempt() -> bool:
+    def attempt(secret: str) -> bool:
         _open(subject, watcher)
-        return any(_reveals(subject, delta.body) for delta in watcher.deltas)
+        return any(_reveals(secret, delta.body) for delta in watcher.deltas)
 
     return attempt
 
@@ -97,10 +99,10 @@ def _open_watch(world: World, subject: Simulation, who: str) -> Attempt:
     watcher = Watcher(subject, who, DENIALS)
     _open(subject, watcher)
 
-    def attempt() -> bool:
+    def attempt(secret: str) -> bool:
         if not watcher.is_open:
-            return _watch(world, subject, who)()
-        return _reveals(subject, msgspec.json.encode(watcher.view))
+            return _watch(world, subject, who)(secret)
+        return _reveals(secret, msgspec.json.encode(watcher.view))
 
     return attempt
 
@@ -112,25 +114,25 @@ def _open(subject: Simulation, watcher: Watcher) -> None:
 
 def _new_link(world: World, subject: Simulation, who: str) -> Attempt:
     reader = cache(partial(world.add_reader, subject, who))
-    return lambda: reader().state["first"] == secret_of(subject)
+    return lambda secret: secret in reader().state["first"]
 
 
 def _through_reader(world: World, subject: Simulation, who: str) -> Attempt:
     reader = world.add_reader(subject, who)
-    return lambda: _reveals(subject, _response(reader, who, Kind.READ))
+    return lambda secret: _reveals(secret, _response(reader, who, Kind.READ))
 
 
 PROBES: Final = {
     "read": Probe(_read),
     "new watch": Probe(_watch),
     "resumed watch": Probe(partial(_watch, resumed=True)),
-    "open watch": Probe(_open_watch, ("evicted", "restarted")),  # a watch keeps its document in memory
+    "open watch": Probe(_open_watch, ("evicted", "restarted"), keeps_copy=True),  # a watch keeps its document in memory
     "write": Probe(partial(_command, Kind.SEND, "erase")),
     "deleting message": Probe(partial(_command, Kind.SEND, "discard")),
     "deletion": Probe(partial(_command, Kind.DELETE, "")),
     "http": Probe(_http),
     "query": Probe(_query, ("cut off",)),  # a query does not load the documents that it lists
     "new link": Probe(_new_link),
-    "open link": Probe(_through_reader),
+    "open link": Probe(_through_reader, keeps_copy=True),
     "relayed read": Probe(_through_reader),
 }

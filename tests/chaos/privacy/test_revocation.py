@@ -6,6 +6,8 @@ import random
 
 import pytest
 
+from chaos.mutants.hunt import hunt
+from chaos.mutants.revocation import MUTANTS
 from chaos.privacy.matrix import Matrix
 from chaos.privacy.revocation.cells import all_cells, covering_cells, matching
 from chaos.privacy.revocation.probes import PROBES, Probe
@@ -19,6 +21,13 @@ def test_access_follows_the_source() -> None:
     assert not matrix.failures, f"moot chaos privacy --seed {matrix.seed} --quick\n{matrix.failures[0]}"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("name", [mutant.name for mutant in MUTANTS])
+@pytest.mark.extended
+def test_a_planted_bug_is_found_in_a_cell_that_passes_without_it(name: str) -> None:
+    assert hunt(name).caught
+
+
 def test_the_cover_has_every_probe_in_every_condition() -> None:
     cover = covering_cells(random.Random(1))
     assert {cell[1:3] for cell in cover} == {cell[1:3] for cell in all_cells()}
@@ -30,7 +39,7 @@ def test_a_pattern_names_all_four_dimensions() -> None:
 
 
 def test_a_probe_that_never_succeeds_fails_its_control(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(PROBES, "read", Probe(lambda world, subject, who: lambda: False))
+    monkeypatch.setitem(PROBES, "read", Probe(lambda world, subject, who: lambda secret: False))
     matrix = Matrix(1)
     matrix.run_named("linked gate/read/healthy/in memory")
     assert [failure.checker for failure in matrix.failures] == ["controls"]

@@ -1,0 +1,82 @@
+"""Mutants that let a stale copy of a link decide on access. Each runs against one cell of `chaos/privacy/revocation/`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from chaos.mutants.mutant import Patch, collector
+from cluster.documents.declaration import link_uses
+from cluster.documents.execution import instance
+from cluster.shard.model.link_freshness import LinkFreshness
+from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.proposals import batcher
+from cluster.shard.proposals.links import Links
+from cluster.shard.reads.fanout import Fanout
+from cluster.shard.reads.subscribers import Subscribers
+from cluster.shard.reads.totals import Totals
+
+MUTANTS, mutant = collector()
+
+
+@mutant("the first read after loading does not wait for the links", case="linked gate/read/healthy/evicted")
+def first_read_trusts_the_copy(patch: Patch) -> None:
+    patch.set(DocumentCache, "check_links", lambda cache, live: None)
+
+
+@mutant("the first command after loading does not wait for the links", case="linked gate/deletion/healthy/restarted")
+def first_command_trusts_the_copy(patch: Patch) -> None:
+    patch.set(batcher, "_GATED", frozenset())
+
+
+@mutant("only the links that the gate reads are confirmed", case="linked row policy/new watch/healthy/evicted")
+def only_the_gate_is_analyzed(patch: Patch) -> None:
+    patch.set(link_uses, "_deciders", lambda declaration: iter([declaration.gate]))
+
+
+@mutant("a copy counts as confirmed when its source does not respond", case="linked gate/read/cut off/restarted")
+def silence_confirms_the_copy(patch: Patch) -> None:
+    def open_link(freshness: LinkFreshness, name: Any, link: str, *, has_value: bool) -> None:
+        original(freshness, name, link, has_value=False)
+
+    original = patch.set(LinkFreshness, "open", open_link)
+
+
+@mutant("an update that a frozen document cannot store confirms its copy", case="linked allow/http/frozen/in memory")
+def unstored_update_confirms_the_copy(patch: Patch) -> None:
+    patch.set(Links, "_retry_stuck", lambda links, number, follow, payload: links._settle(number, follow))
+
+
+@mutant("a full document silently drops a longer update", case="linked gate/open watch/full/in memory")
+def full_document_drops_the_update(patch: Patch) -> None:
+    patch.set(instance, "SPARE_BYTES", 0)
+    unstored_update_confirms_the_copy(patch)
+
+
+@mutant("watches continue when a link goes stale", case="linked field policy/open watch/frozen/in memory")
+def stale_link_keeps_its_watches(patch: Patch) -> None:
+    patch.set(Fanout, "end_viewers", lambda fanout, name, error, turn, lost=False: None)
+
+
+@mutant("the links of an index are not followed while documents are idle", case="linked index/query/healthy/evicted")
+def idle_index_keeps_its_readers(patch: Patch) -> None:
+    def begin(totals: Totals, space: Any, follow: str = "") -> Any:
+        count = original(totals, space, follow)
+        count.links = frozenset()
+        return count
+
+    original = patch.set(Totals, "_begin", begin)
+
+
+@mutant("an index lists a document whose link is stale", case="linked index/query/frozen/in memory")
+def stale_document_stays_listed(patch: Patch) -> None:
+    patch.set(Totals, "_toggle_stale", lambda totals, space, count, key: None)
+
+
+@mutant("an export is computed from links that are not confirmed", case="linked export/new link/healthy/evicted")
+def export_trusts_the_copy(patch: Patch) -> None:
+    patch.set(Subscribers, "_doubt", lambda subscribers, live: (0, False))
+
+
+@mutant("a document's subscribers do not keep its links followed", case="relayed gate/relayed read/healthy/evicted")
+def idle_relay_misses_the_update(patch: Patch) -> None:
+    patch.set(Subscribers, "depends_on_links", lambda subscribers, name: False)
