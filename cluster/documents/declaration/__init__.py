@@ -8,6 +8,7 @@ channels.py           handlers with the schemas of their parameters; views and e
 safe_integers.py      rejects integer arguments that a JavaScript handler cannot represent
 refusals.py           serializes the arguments of refusals for the caller
 links.py              subscriptions to the exports of other documents
+link_uses.py          the links that gates, policies and exports can read
 messages.py           builds the messages that a document sends to other documents
 newer_values.py       decodes exports and messages from newer code in another space
 aggregates.py         queries that combine the exports of all documents of a class

@@ -6,6 +6,7 @@ decoders         decoders that report malformed bytes as Moot errors
 document         a document in memory, and its checkpoint
 epochs           raises document epochs after a recovery from quorum loss
 lifetime         how long a document may stay idle, and since when it has been
+link_freshness   which copies of linked values their sources have confirmed
 floors           what a shard remembers of its purged documents
 parked           a document that lags behind because a command was interrupted
 deduplication    exactly-once execution of messages between documents
