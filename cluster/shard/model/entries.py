@@ -54,6 +54,7 @@ class Rules(NamedTuple):
     cuts_batches: once a command has exhausted its steps, the entry's later messages to that document are rejected for a retry.
     awaits_debts: a document does not expire while it owes an answer, an undo or a message.
     overdraws: leaders may log link updates that take a document beyond its size limit.
+    revokes_guests: an operator may revoke a guest, although guests have no registered authority.
     """
 
     keeps_keys: bool = True
@@ -75,9 +76,10 @@ class Rules(NamedTuple):
     cuts_batches: bool = True
     awaits_debts: bool = True
     overdraws: bool = True
+    revokes_guests: bool = True
 
 
-_RULES_4 = Rules(cuts_batches=False, awaits_debts=False, overdraws=False)
+_RULES_4 = Rules(cuts_batches=False, awaits_debts=False, overdraws=False, revokes_guests=False)
 _RULES_3 = _RULES_4._replace(
     keeps_split_plans=False, isolates=False, imports=False, heals=False, purges=False, pins=False, knows_guests=False
 )

@@ -40,8 +40,10 @@ from cluster.errors import (
     InvitationInvalid,
     PermissionDenied,
 )
+from cluster.guests import GUEST_AUTHORITY
 from cluster.ids import Principal, check_space
 from cluster.shard.model.cluster_metadata import ClusterMetadata
+from cluster.shard.model.entries import RULES, Rules
 from cluster.shard.system.nodes import NUMBER_MAX, Registration, SetStanding, Time
 from cluster.shard.system.parts import DeployParts, Part
 from cluster.shard.system.settings import Configure
@@ -345,7 +347,7 @@ def change(request: AccessRequest, now: ClusterMetadata, by: str, now_ms: int) -
         return _restrict_code(request, now, by, now_ms)
     if isinstance(request, AddRequest):
         _check_name(request, now.removed_authorities)
-    access = decide(request, now.access, by, now_ms)
+    access = decide(request, now.access, by, now_ms, RULES[now.semantics])
     after = now if access is now.access else replace(now, access=access)
     if isinstance(request, AddIssuer):
         after = _with_login(request, after, by, now_ms)
@@ -418,7 +420,7 @@ def _restrict_code(request: RestrictCode, now: ClusterMetadata, by: str, now_ms:
     )
 
 
-def decide(request: AccessRequest, before: Access, by: str, now_ms: int) -> Access:
+def decide(request: AccessRequest, before: Access, by: str, now_ms: int, rules: Rules) -> Access:
     """Return the access state after a request, or the same object if nothing changes. Raises InvalidRequest."""
     match request:
         case AddAuthority(name=name):
@@ -460,7 +462,7 @@ def decide(request: AccessRequest, before: Access, by: str, now_ms: int) -> Acce
             after = replace(before, grants=(*others, grant) if given else others)
             what = f"{'granted' if given else 'revoked'} {grant} {grant.principal}"
         case RevokeTokens():
-            after = _without_tokens(request, before, now_ms // 1000)
+            after = _without_tokens(request, before, now_ms // 1000, rules)
             what = f"revoked the tokens of {request.principal}"
         case Invite():
             open_ones = tuple(each for each in before.invitations if each.expires_ms > max(now_ms, request.cluster_ms))
@@ -479,12 +481,13 @@ def decide(request: AccessRequest, before: Access, by: str, now_ms: int) -> Acce
     return noted(after, Change(now_ms, by, what, request.reason))
 
 
-def _without_tokens(request: RevokeTokens, before: Access, now_s: int) -> Access:
+def _without_tokens(request: RevokeTokens, before: Access, now_s: int, rules: Rules) -> Access:
     kept = tuple(
         each for each in before.revocations if each.principal != request.principal and each.until_s + TOKEN_S_MAX > now_s
     )
     _check_room(kept, REVOCATIONS_MAX, "users whose tokens were revoked in a year")
-    if before.authority(Principal.parse(request.principal).authority) is None:
+    authority = Principal.parse(request.principal).authority
+    if before.authority(authority) is None and not (rules.revokes_guests and authority == GUEST_AUTHORITY):
         raise InvalidRequest(f"nobody vouches for {request.principal}, so there are no such tokens: moot access list")
     return replace(before, revocations=(*kept, Revocation(request.principal, now_s + REVOKED_AHEAD_S)))
 

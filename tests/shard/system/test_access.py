@@ -312,3 +312,11 @@ def test_a_leader_adds_no_field_that_release_0_2_refuses(fields: dict[str, objec
     """It wrote out the defaults of new fields. Older replicas refused these commands, and kept a role that was revoked."""
     logged = msgspec.json.decode(Cluster().program.check("access", msgspec.json.encode(fields)))
     assert logged.keys() <= {*fields, "space", "reason", "fetched", "ca"}
+
+
+@pytest.mark.parametrize(("protocol", "code"), [(4, Code.REFUSED), (5, Code.OK)])
+def test_a_guest_can_be_revoked_from_log_version_5_on(protocol: int, code: Code) -> None:
+    cluster, guest = Cluster(), f"{'a' * 32}@guest"
+    cluster.instance.metadata = msgspec.structs.replace(cluster.instance.metadata, protocol=protocol)
+    assert cluster.run("access", LOCAL, do="revoke_tokens", principal=guest).code is code
+    assert bool(cluster.access.revoked_until_s(guest)) == (code is Code.OK)
