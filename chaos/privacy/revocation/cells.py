@@ -43,8 +43,6 @@ class Cell(NamedTuple):
     @property
     def is_possible(self) -> bool:
         """Whether the values can be combined."""
-        if self.condition == "cut off" and self.residence != "restarted":
-            return False  # a simulated partition breaks no connection, so it only delays the updates of an open subscription
         return not {self.condition, self.residence} & set(PROBES[self.probe].excludes)
 
     def check(self, code: ModuleType, seed: int) -> None:

@@ -131,7 +131,7 @@ PROBES: Final = {
     "deleting message": Probe(partial(_command, Kind.SEND, "discard")),
     "deletion": Probe(partial(_command, Kind.DELETE, "")),
     "http": Probe(_http),
-    "query": Probe(_query, ("cut off",)),  # a query does not load the documents that it lists
+    "query": Probe(_query),
     "new link": Probe(_new_link),
     "open link": Probe(_through_reader, keeps_copy=True),
     "relayed read": Probe(_through_reader),
