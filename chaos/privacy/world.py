@@ -21,6 +21,8 @@ from cluster.documents.refusal import Refusal
 from cluster.documents.state import Blob, Refused
 from cluster.errors import PermissionDenied, UnknownBlob
 from cluster.session.operations import Delta, Kind, Operation, Reply
+from cluster.shard.model.entries import CommandKind
+from cluster.shard.scheduling.scheduler import handler_of
 from cluster.shard.system.program import JOIN_CHANNEL
 from cluster.simulate import simulate
 from cluster.simulate.node import NODE
@@ -117,6 +119,10 @@ class World:
                 parameters["slot"] = self.code.slot
             payload, session = msgspec.json.encode(parameters), node.random.randbytes(SESSION_BYTES)
             operations.append(Operation(number, Kind.SEND, *self.subject.document, OWNER, "run", payload, session))
+        scheduler = node.core.scheduler  # skip slow start, which would split the batch
+        cost = scheduler.cost_of(handler_of(self.subject.space, CommandKind.SEND, "run", OWNER))
+        cost.window = max(cost.window, len(operations))
+        cost.finish(scheduler.clock(), 0, applied=False)
         stream = node.open_stream(replies.extend)
         node.submit(stream, operations, [])
         self.subject.settle()

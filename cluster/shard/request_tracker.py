@@ -560,7 +560,7 @@ class RequestTracker:
     def _propose_admitted(
         self, jobs: list[Job], arrived: list[tuple[StreamKey, list[Operation]]], now_ms: float, time_ms: int, turn: ReadyBuilder
     ) -> None:
-        permits = self._get_permits()
+        permits = self._get_permits() if jobs or arrived else None  # an idle leader allocates none
         grant = None if permits is None else permits.begin(now_ms)
         shelving = self.cold_storage.take() if self.cold_storage is not None else NO_ITEMS
         made = self._batcher.make_entries(arrived, time_ms, turn, jobs, permits)

@@ -275,6 +275,7 @@ def test_a_halt_within_an_entry_writes_no_record_that_claims_the_whole_of_it() -
     client = world.client(leader.name)
     for node in world.nodes.values():
         node.halts = True
+    leader.skip_slow_start("add")
     client.submit_all(
         client.operation(Kind.SEND, "a", "add", {"amount": 1}),
         client.operation(Kind.SEND, "b", "halt"),
@@ -295,6 +296,7 @@ def test_a_halt_within_an_entry_writes_no_record_that_claims_the_whole_of_it() -
 def test_a_document_deleted_and_created_in_one_entry_has_one_history_row_an_epoch() -> None:
     world, _ = tallies("a", shards=1)
     client = world.client(world.leader("a").name)
+    client.node.skip_slow_start("add")
     client.submit_all(
         client.operation(Kind.SEND, "a", "add", {"amount": 1}),
         client.operation(Kind.DELETE, "a"),

@@ -806,3 +806,13 @@ def test_a_safe_upload_is_not_lost_because_the_next_leader_had_looked_for_it_too
     late.core._files.fetcher._paused[sent["hash"]] = world.now_ms + 5_000
     late.core.files.lacked_by[sent["hash"]] = {late.name, other.name}  # the other one has got it since
     assert hang(world.client(late.name), "wall", "a", sent).failure is None
+
+
+def test_a_chunk_waits_for_the_scheduler_like_any_other_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    _, client = opened()
+    upload, _ = begin(client, "wall", 2 * PART_BYTES)
+    monkeypatch.setattr("cluster.documents.execution.instance.DocumentInstance.reads_run_code", True)
+    monkeypatch.setattr("cluster.shard.scheduling.read_scheduler.DIRECT_MS", 0.0)
+    assert (
+        client.call(Kind.UPLOAD, "wall", upload, film(1, PART_BYTES), credit=2 * PART_BYTES, index=0, **ALBUM).failure is None
+    )

@@ -274,6 +274,7 @@ def test_a_snapshot_is_offered_when_the_last_changed_records_are_saved(monkeypat
     monkeypatch.setattr(ShardReplica, "save_some", note)
     late.boot()
     client = world.client(world.leader(KEYS[0]).name)
+    client.node.skip_slow_start("add")
     while not tap.openings:
         client.submit_all(*[client.operation(Kind.SEND, key, "add", {"amount": 1}) for key in KEYS])
         world.run(5)
