@@ -137,7 +137,7 @@ BOUNDS: Final = (
     Bound("shard.persistence.split_data", "CHANGED_FEW", 1),
     Bound("shard.persistence.split_data", "LOOKED_AT_MAX", 1),
     Bound("shard.persistence.split_data", "SLICE_BYTES", 1),
-    Bound("shard.persistence.pending_work", "AT_ONCE", 1),
+    Bound("shard.persistence.pending_work", "AT_ONCE", 1, ("shard.proposals.link_guard",)),
     Bound("shard.proposals.alarms", "BACKLOG_MAX", 1),
     Bound(
         "shard.proposals.leader_task",
@@ -157,7 +157,7 @@ BOUNDS: Final = (
     Bound("shard.proposals.dedup_gc", "ASKED_AT_ONCE", 1),
     Bound("shard.proposals.dedup_gc", "ASKED_MAX", 1),
     Bound("shard.proposals.links", "FOLLOWS_MAX", 3, ("core.clients.document_streams",)),
-    Bound("shard.proposals.links", "OPENED_AT_ONCE", 1),
+    Bound("shard.proposals.links", "OPENED_AT_ONCE", 1, ("shard.proposals.link_guard",)),
     Bound("shard.proposals.outbox_relay", "ASKED_MAX", 1),
     Bound("shard.proposals.outbox_relay", "LANES_MAX", 2),
     Bound("shard.reads.fanout", "LARGE_BYTES", 1, ("shard.reads.reader",)),

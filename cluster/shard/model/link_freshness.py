@@ -61,10 +61,11 @@ class LinkFreshness:
 
     requested: the documents whose links must be followed, and which may have to be loaded for that.
     changed: the documents whose freshness may have changed.
+    confirming: the links in that state.
     keeps: returns whether a document's links must stay current while it is not in memory.
     """
 
-    __slots__ = ("_due", "_followed", "_untimed", "changed", "keeps", "requested")
+    __slots__ = ("_due", "_followed", "_untimed", "changed", "confirming", "keeps", "requested")
 
     def __init__(self) -> None:
         self._followed: dict[Name, dict[str, _Pending]] = {}
@@ -73,6 +74,7 @@ class LinkFreshness:
         self._due: OrderedDict[tuple[Name, str], float] = OrderedDict()
         self.requested: OrderedDict[Name, None] = OrderedDict()
         self.changed: dict[Name, None] = {}
+        self.confirming: set[tuple[Name, str]] = set()
         self.keeps: Callable[[Name], bool] = lambda name: False
 
     # -- reports from the task that follows the links ------------------------------------------------------------------
@@ -93,6 +95,7 @@ class LinkFreshness:
         """Record a copy of unknown age."""
         self._followed[name][link] = _Pending(Freshness.CONFIRMING, has_value)
         self._untimed[name, link] = self.changed[name] = None
+        self.confirming.add((name, link))
 
     def suspend(self, name: Name, link: str, *, has_value: bool, doubt: int | None = None) -> None:
         """Record that a copy is no longer confirmed. Its grace period starts, unless it has already."""
@@ -110,15 +113,11 @@ class LinkFreshness:
         pending = self._followed[name].pop(link, None)
         self._untimed.pop((name, link), None)
         self._due.pop((name, link), None)
+        self.confirming.discard((name, link))
         if pending is not None and pending.freshness:
             self.changed[name] = None
 
     # -- time --------------------------------------------------------------------------------------------------------
-
-    @property
-    def awaited(self) -> int:
-        """The number of links in their grace period."""
-        return len(self._untimed) + len(self._due)
 
     @property
     def deadline_ms(self) -> float:
@@ -131,6 +130,7 @@ class LinkFreshness:
             (name, link), _ = self._due.popitem(last=False)
             if self._followed[name][link].has_value:
                 self._followed[name][link].freshness = Freshness.STALE
+                self.confirming.discard((name, link))
                 self.changed[name] = None
             else:
                 self.confirm(name, link)

@@ -94,7 +94,7 @@ class LinkGuard:
     @property
     def _may_load(self) -> bool:
         """Whether to follow more documents. Otherwise their grace periods would end before their watches are even opened."""
-        return bool(self._freshness.requested) and self._freshness.awaited < OPENED_AT_ONCE
+        return bool(self._freshness.requested) and len(self._freshness.confirming) < OPENED_AT_ONCE
 
     def _is_needed(self, name: Name) -> bool:
         """Return whether an operation, another document or an aggregate may depend on a document's links."""
