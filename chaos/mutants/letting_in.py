@@ -33,8 +33,8 @@ def webhook_sender_unchecked(patch: Patch) -> None:
 
 @mutant("a revocation of tokens forgets the one before")
 def revocation_forgets_others(patch: Patch) -> None:
-    def without_tokens(request: RevokeTokens, before: Access, now_s: int) -> Access:
-        return original(request, msgspec.structs.replace(before, revocations=()), now_s)  # type: ignore[no-any-return]
+    def without_tokens(request: RevokeTokens, before: Access, *rest: object) -> Access:
+        return original(request, msgspec.structs.replace(before, revocations=()), *rest)  # type: ignore[no-any-return]
 
     original = patch.set(access, "_without_tokens", without_tokens)
 

@@ -21,6 +21,8 @@ SOURCES = Path(cluster.documents.__file__).parent
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "refusals.md"
 BEFORE_ONLY = {"starred-target", "with", "nonlocal"}
 """Codes of what is refused in code of format 1 alone."""
+WARNINGS = {"audience"}
+"""Codes that never reject a deployment, so the page of refusals omits them."""
 WITHOUT_EXAMPLE = {"edition", "manifest", "module"}
 """Codes about pins and about documents in WebAssembly. The tests of editions and tests/documents/wasm break these rules."""
 FIRST = [each for each in EXPLANATIONS.values() if each.broken and not each.deployed]
@@ -84,5 +86,5 @@ def test_every_code_that_a_finding_can_have_is_explained() -> None:
     used = {code for source in SOURCES.rglob("*.py") for code in codes_in(source)}
     tables = (lint_rules.MODULES, lint_rules.BUILTINS, lint_rules.ATTRIBUTES, lint_rules.DATE_METHODS, lint_rules.STATEMENTS)
     used |= {code for rules in tables for code, _, _ in rules.values()} | {"manifest", "version"}
-    assert used - BEFORE_ONLY == EXPLANATIONS.keys()
+    assert used - BEFORE_ONLY - WARNINGS == EXPLANATIONS.keys()
     assert {each.code for each in EXPLANATIONS.values() if not each.broken} == WITHOUT_EXAMPLE
