@@ -25,6 +25,8 @@ GRACE_MS: Final = 1_000.0
 """How long a copy stays usable after it was last confirmed, and how long its first use waits for the source."""
 DOUBT_MAX: Final = 8
 """The longest chain of links through which a stale copy is detected."""
+CHANGES_AT_ONCE: Final = 1_024
+"""The number of links or documents handled in one step. The loss of one node can affect all links of a shard."""
 
 
 class Freshness(enum.IntEnum):
@@ -73,7 +75,7 @@ class LinkFreshness:
         """The links whose grace period starts with the next `tick`."""
         self._due: OrderedDict[tuple[Name, str], float] = OrderedDict()
         self.requested: OrderedDict[Name, None] = OrderedDict()
-        self.changed: dict[Name, None] = {}
+        self.changed: OrderedDict[Name, None] = OrderedDict()
         self.confirming: set[tuple[Name, str]] = set()
         self.keeps: Callable[[Name], bool] = lambda name: False
 
@@ -126,7 +128,9 @@ class LinkFreshness:
 
     def tick(self, now_ms: float) -> None:
         """Start and end grace periods."""
-        while self._due and next(iter(self._due.values())) <= now_ms:
+        for _ in range(CHANGES_AT_ONCE):
+            if next(iter(self._due.values()), math.inf) > now_ms:
+                break
             (name, link), _ = self._due.popitem(last=False)
             if self._followed[name][link].has_value:
                 self._followed[name][link].freshness = Freshness.STALE

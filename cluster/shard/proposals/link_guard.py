@@ -15,7 +15,7 @@ from cluster.errors import CodeMissing, Overloaded, StaleRoute, StorageDamaged
 from cluster.ids import Name
 from cluster.session.operations import Operation
 from cluster.shard.messages.ready import ReadyBuilder, StreamKey
-from cluster.shard.model.link_freshness import Freshness, has_links, stale_link
+from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, Freshness, has_links, stale_link
 from cluster.shard.persistence.cache import DocumentCache, Shelved
 from cluster.shard.persistence.pending_work import AT_ONCE
 from cluster.shard.proposals.leader_tasks import LeaderTasks
@@ -47,7 +47,7 @@ class LinkGuard:
         """The requested documents that could not be loaded. They are requested again at `_retry_ms`."""
         self._retry_ms = math.inf
         self._absent: set[Name] = set()
-        """The documents that `_follow` did not find since the last step."""
+        """The documents that `_follow` did not find, until they are reported."""
 
     def wait(self, stream: StreamKey, operation: Operation) -> None:
         """Queue an operation until its document's links are confirmed or stale. Raises Overloaded."""
@@ -85,10 +85,10 @@ class LinkGuard:
         if self._unloaded:
             self._retry_ms = min(self._retry_ms, now_ms + LATER_MS)
         freshness.tick(now_ms)
-        changed, freshness.changed = freshness.changed, {}
+        changed = [freshness.changed.popitem(last=False)[0] for _ in range(min(len(freshness.changed), CHANGES_AT_ONCE))]
         for name in changed:
             self._notify(name, turn)
-        self._absent.clear()
+        self._absent.difference_update(changed)
         return self.waiting.release(changed)
 
     @property

@@ -11,7 +11,7 @@ from cluster.documents.runtime import Settings
 from cluster.errors import PermissionDenied, Unavailable
 from cluster.ids import NodeId, ShardId
 from cluster.session.operations import Consistency, Kind
-from cluster.shard.model.link_freshness import GRACE_MS
+from cluster.shard.model.link_freshness import CHANGES_AT_ONCE, GRACE_MS, Freshness, LinkFreshness
 from tests.core.waiting import authored
 from tests.core.world import Client, World
 
@@ -200,3 +200,14 @@ def test_a_deployment_that_starts_to_gate_on_a_link_does_not_use_its_old_copy() 
     office.client.deploy(SPACE, from_source(SOURCE).encode())
     office.evict()
     assert office.outcome(AL, Kind.SEND) == PermissionDenied.reason
+
+
+def test_many_links_go_stale_in_slices() -> None:
+    freshness, names = LinkFreshness(), [(SPACE, str(number)) for number in range(CHANGES_AT_ONCE + 1)]
+    for name in names:
+        freshness.follow(name)
+        freshness.suspend(name, ".staff/acme", has_value=True)
+    freshness.tick(0.0)
+    for count in (CHANGES_AT_ONCE, CHANGES_AT_ONCE + 1):
+        freshness.tick(GRACE_MS)
+        assert sum(freshness.of(name, frozenset({".staff"})) is Freshness.STALE for name in names) == count
