@@ -75,7 +75,7 @@ class Result(NamedTuple):
     def problem(self) -> str:
         """Why the cell fails, or an empty string."""
         probe = max(self.waits, key=self.waits.__getitem__)
-        if round(self.waits[probe], 1) > WAIT_BUDGETS_MAX:  # a wait includes the few steps of the neighbours themselves
+        if self.waits[probe] > WAIT_BUDGETS_MAX:
             return f"a neighbour's {probe} waited for {self.waits[probe]:.2f} budgets"
         if self.ran < min(self.cell.runs, RUNS_MIN):
             return f"the bug ran only {self.ran} times"
