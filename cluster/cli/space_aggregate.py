@@ -18,7 +18,7 @@ from cluster.overview.words import counted
 from cluster.session.operations import Counted, Found
 
 Follow = Annotated[bool, typer.Option("--watch", help="Print the result again after each change, until Ctrl-C.")]
-OUTDATED: Final = "some documents do not have the newest code yet: retry later"
+OUTDATED: Final = "some documents do not have the newest code yet, or have a stale link: retry later"
 
 
 @command
