@@ -54,7 +54,8 @@ def _print_one(found: Explanation, as_file: Callable[[str], str]) -> None:
     say(styled(found.code, "bold") + f"  {found.refused}")
     say(f"Write instead: {found.instead}.")
     say(found.why)
-    modules = {"deployed before": found.deployed, "refused": found.broken, "accepted": found.repaired}
+    verdict = "accepted with a warning" if found.warns else "refused"
+    modules = {"deployed before": found.deployed, verdict: found.broken, "accepted": found.repaired}
     for title, module in modules.items():
         if module:
             say(f"\n{title}:\n", "bold")

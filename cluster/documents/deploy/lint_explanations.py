@@ -2,8 +2,8 @@
 
     python -m cluster.documents.deploy.lint_explanations > docs/authoring/refusals.md
 
-Invariant: every finding code is explained here. Each `broken` example is rejected with that code, and each `repaired` example
-is accepted. Tests load the examples and compare the generated page with the file.
+Invariant: every finding code is explained here. Each `broken` example is rejected or warned of with that code, and each
+`repaired` example is accepted. Tests load the examples and compare the generated page with the file.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ class Explanation:
     broken, repaired: example modules, without the import from moot. Empty if a Python module cannot violate the rule.
     entry: the document class, if the example has several.
     deployed: the previously deployed module, for rules about new versions.
+    warns: whether the rule only warns.
     """
 
     code: str
@@ -38,6 +39,7 @@ class Explanation:
     repaired: str = ""
     entry: str = ""
     deployed: str = ""
+    warns: bool = False
 
 
 def whole(module: str) -> str:
@@ -744,6 +746,16 @@ _VERSIONS: Final = (
         _VERSION.format(1) + "\n    @on.message\n    def act(self, ctx: Command, text: str) -> None:\n        pass\n",
         _VERSION.format(1) + "\n    @on.message\n    def act(self, ctx: Command, text: str = '') -> None:\n        pass\n",
         deployed=_VERSION.format(1) + "\n    @on.message\n    def act(self, ctx: Command) -> None:\n        pass\n",
+    ),
+    Explanation(
+        "audience",
+        "Only a warning: a stored field that more viewers may see",
+        "a new field, if the stored values must stay hidden",
+        "Values that were stored under the old visibility would be shown under the new one.",
+        _VERSION.format(2) + "    name: str = field.public('')\n",
+        _VERSION.format(2) + "    name: str = field.private('')\n    shown_name: str = field.public('')\n",
+        deployed=_VERSION.format(1) + "    name: str = field.private('')\n",
+        warns=True,
     ),
     Explanation(
         "armed",

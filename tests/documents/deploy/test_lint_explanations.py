@@ -14,6 +14,7 @@ import cluster.documents
 from cluster import Document
 from cluster.documents.deploy import lint_rules
 from cluster.documents.deploy.lint_explanations import EXPLANATIONS, Explanation, page, whole
+from cluster.documents.deploy.version_check import audiences_grown
 from cluster.errors import InvalidBundle
 from tests.documents.conftest import loaded
 
@@ -21,12 +22,11 @@ SOURCES = Path(cluster.documents.__file__).parent
 PAGE = Path(__file__).parents[3] / "docs" / "authoring" / "refusals.md"
 BEFORE_ONLY = {"starred-target", "with", "nonlocal"}
 """Codes of what is refused in code of format 1 alone."""
-WARNINGS = {"audience"}
-"""Codes that never reject a deployment, so the page of refusals omits them."""
 WITHOUT_EXAMPLE = {"edition", "manifest", "module"}
 """Codes about pins and about documents in WebAssembly. The tests of editions and tests/documents/wasm break these rules."""
 FIRST = [each for each in EXPLANATIONS.values() if each.broken and not each.deployed]
-LATER = [each for each in EXPLANATIONS.values() if each.deployed]
+LATER = [each for each in EXPLANATIONS.values() if each.deployed and not each.warns]
+WARNINGS = [each for each in EXPLANATIONS.values() if each.warns]
 
 
 @pytest.mark.parametrize("each", FIRST, ids=lambda each: each.code)
@@ -66,6 +66,14 @@ def test_only_the_repaired_code_can_follow_what_is_deployed(
     simulation.deploy(note("repaired", each.repaired))
 
 
+@pytest.mark.parametrize("each", WARNINGS, ids=lambda each: each.code)
+def test_only_the_broken_code_gets_the_warning(each: Explanation) -> None:
+    deployed = loaded(whole(each.deployed))
+    (warning,) = audiences_grown(deployed, loaded(whole(each.broken)))
+    assert f": {each.code}: " in warning
+    assert audiences_grown(deployed, loaded(whole(each.repaired))) == []
+
+
 def test_the_page_is_made_of_the_table() -> None:
     assert PAGE.read_text() == page(), (
         "write it anew: python -m cluster.documents.deploy.lint_explanations > docs/authoring/refusals.md"
@@ -86,5 +94,5 @@ def test_every_code_that_a_finding_can_have_is_explained() -> None:
     used = {code for source in SOURCES.rglob("*.py") for code in codes_in(source)}
     tables = (lint_rules.MODULES, lint_rules.BUILTINS, lint_rules.ATTRIBUTES, lint_rules.DATE_METHODS, lint_rules.STATEMENTS)
     used |= {code for rules in tables for code, _, _ in rules.values()} | {"manifest", "version"}
-    assert used - BEFORE_ONLY - WARNINGS == EXPLANATIONS.keys()
+    assert used - BEFORE_ONLY == EXPLANATIONS.keys()
     assert {each.code for each in EXPLANATIONS.values() if not each.broken} == WITHOUT_EXAMPLE
