@@ -29,6 +29,7 @@
 | `guest_spaces.py` | determines which spaces admit guests |
 | `public_pages.py` | determines which spaces may serve public pages |
 | `resource_usage.py` | measures disk and memory usage |
+| `sizing.py` | the manual's formulas for the resources of a node |
 | `safety_copies.py` | saves and expires the copies of the data directory from before quorum recoveries |
 | `disk_space.py` | restricts writes as the disk fills up |
 | `open_files.py` | budgets the process's file descriptors |
