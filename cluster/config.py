@@ -428,6 +428,13 @@ class NodeConfig:
         unit="bytes",
         default=512 << 20,
     )
+    log_bytes_max: int = _setting(
+        Range(16 << 20, 1 << 44),
+        "The maximum total size of the node's Raft logs. A replica that falls further behind receives a snapshot. Increase it "
+        "if shards are large and busy, so that a restarted node can catch up from the logs.",
+        unit="bytes",
+        default=128 << 20,
+    )
     cache_bytes_max: int = _setting(
         Range(8 << 20, 1 << 44),
         "The maximum size of the node's in-memory cache of documents. On a machine with spare memory, increase it to reduce "

@@ -46,7 +46,14 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "insecure",
     ),
     "Limits for clients": ("principal_operations_per_second", "principal_bytes_per_second", "principal_streams_max"),
-    "Disk and memory": ("disk_free_bytes_min", "cache_bytes_max", "fsync_mode", "history_days", "uploads_kept_s"),
+    "Disk and memory": (
+        "disk_free_bytes_min",
+        "log_bytes_max",
+        "cache_bytes_max",
+        "fsync_mode",
+        "history_days",
+        "uploads_kept_s",
+    ),
     "Archive": (
         "archive",
         "archive_credentials",

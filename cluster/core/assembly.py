@@ -245,6 +245,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         line_ceiling=node_metadata.line_ceiling(around.engine),
         stores=node_metadata.peer_stores(around.engine),
         config=around.core,
+        compaction=around.compaction,
         clock=around.clock,
         entropy=around.entropy,
         cluster_ahead_ms=node_metadata.cluster_ahead(around.engine),

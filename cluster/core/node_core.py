@@ -71,6 +71,7 @@ from cluster.core.replicas.held import HeldReplicas
 from cluster.core.replicas.housekeeping import Housekeeping
 from cluster.core.replicas.lagging import LaggingReplicas
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
+from cluster.core.replicas.log_budget import LogBudget
 from cluster.core.replicas.log_retention import LogRetention
 from cluster.core.replicas.lost_logs import LostLogs
 from cluster.core.replicas.narrowing import Narrowing
@@ -92,6 +93,7 @@ from cluster.raft.effects import Loss
 from cluster.raft.events import Persisted
 from cluster.router import Router
 from cluster.session.operations import Operation
+from cluster.shard.compaction import CompactionConfig
 from cluster.shard.messages.divergence import Divergence
 from cluster.shard.messages.ready import CloseItem, ReadyBuilder, ResetItem
 from cluster.shard.model.failures import OnFailure
@@ -156,6 +158,7 @@ class NodeCore:
         line_ceiling: int,
         stores: dict[NodeId, bytes],
         config: CoreConfig,
+        compaction: CompactionConfig,
         clock: Callable[[], float],
         entropy: Callable[[int], bytes],
         cluster_ahead_ms: int,
@@ -341,6 +344,7 @@ class NodeCore:
             self.placement,
             now_ms,
         )
+        self._log_budget = LogBudget(context, compaction)
         aggregates = Aggregates(context, self.streams)
         self.live_queries = LiveQueries(context, self.streams, aggregates, self.close_stream)
         self._parts_before: tuple[BackgroundTask, ...] = (
@@ -367,6 +371,7 @@ class NodeCore:
             self.streams,
             self.routes.unreachable_leaders,
             self._compilations,
+            self._log_budget,
             self._housekeeping,
             self._files,
             self.placement,
@@ -675,6 +680,8 @@ class NodeCore:
             self.scheduler.notified.clear()
         if self.files.has_news:
             self.files.has_news = False
+            self._schedule.parts_called = True
+        if self._log_budget.is_due:
             self._schedule.parts_called = True
         if self._turn.round_needed:
             self._heartbeats.due_ms = now_ms

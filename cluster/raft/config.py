@@ -43,7 +43,7 @@ class RaftConfig:
         but a proposal is always accepted if no other is uncommitted. Must be positive.
     overloaded_retry_ms: the retry delay that an Overloaded error specifies. Must be positive.
     tail_bytes_max: the size of the recent entries that are cached for replication and apply. Older entries are read from disk.
-        Entries that are not yet durable or applied always stay in memory.
+        Entries that are not yet durable always stay in memory, and unapplied ones until the owner calls `Raft.trim`.
     promotion_lag_entries: the maximum number of entries by which a learner may lag and still be promoted. The limit exists
         because the new configuration may be unable to commit entries until the promoted replica has caught up. Must not be
         negative.

@@ -356,9 +356,10 @@ class Raft:
         """Record that the owner cannot apply the next entry yet, so another replica should lead if possible."""
         self._state.stalled = True
 
-    def trim(self, bytes_max: int) -> None:
-        """Evict entries that can be reread from disk until the cache holds at most `bytes_max`."""
-        self._state.log.trim(self._state.last_applied, bytes_max)
+    def trim(self, bytes_max: int, *, unapplied: bool = False) -> None:
+        """Evict durable entries until the cache holds at most `bytes_max`. Unapplied ones stay, unless `unapplied` is set."""
+        state = self._state
+        state.log.trim(state.log.last_index if unapplied else state.last_applied, bytes_max)
 
     def term_of(self, index: LogIndex) -> Term:
         """Return the term of a retained entry or of the snapshot index. Raises KeyError for any other index."""

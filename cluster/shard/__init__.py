@@ -29,6 +29,7 @@ Read in this order:
     salvage              recovers the usable data of a replica whose log is corrupt
     leader_transfer      transfers leadership away from a leader that cannot serve
     compaction           log retention for lagging followers
+    log_size             the size of the log in bytes
     archived             archiving progress, and log retention for the archive
     split                applies the entry that splits a shard
     purging              the jobs that purge documents and reclaim their disk space

@@ -83,6 +83,7 @@ def _apply_some(replica: ShardReplica, now_ms: float, turn: ReadyBuilder, expire
             elif not _apply_entry(replica, index, run.term, payload, now_ms, turn):
                 return False
             replica.applied = index
+            turn.logged_bytes += replica.log_size.add(index, len(payload))
             if index >= applied_before:
                 replica.raft.applied_to(index)
             if replica.archive is not None and index > applied_before:

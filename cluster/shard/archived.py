@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from cluster.ids import LogIndex
 from cluster.raft.messages import Configuration
+from cluster.shard.log_size import LogSize
 
 MARKS: Final = 16
 """The approximate number of marks per retention period."""
@@ -137,15 +138,11 @@ class LogHold:
             self.bytes += size
             self._backlog.bytes += size
 
-    def arrived(self, archived: Archived, applied: LogIndex, at_ms: float) -> None:
-        """Record new progress, which covers the entries that were applied by `at_ms`.
-
-        `applied` is the current applied index.
-        """
+    def arrived(self, archived: Archived, log: LogSize, at_ms: float) -> None:
+        """Record new progress, which covers the entries that were applied by `at_ms`."""
         if archived.through != self.archived.through:
-            before, left = applied - self.archived.through, max(0, applied - archived.through)
-            self._set_bytes(self.bytes * left // before if 0 < left < before else self.bytes * (left > 0))
-            self.since_ms = at_ms if left else math.inf
+            self._set_bytes(log.at_least_after(archived.through))  # too high an estimate could cause a needless gap
+            self.since_ms = at_ms if log.after(archived.through) else math.inf
             self.released = False
         self.archived = archived
 

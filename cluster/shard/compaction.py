@@ -12,17 +12,32 @@ from cluster.ids import LogIndex, ReplicaId
 
 @dataclass(frozen=True, slots=True)
 class CompactionConfig:
-    """The thresholds for truncating a replica's log.
+    """The thresholds for truncating logs.
 
     every_entries: the number of entries applied between truncation attempts.
     kept_entries: the number of applied entries to retain for followers that lag slightly.
     lagging_entries: the maximum number of entries that the leader retains for a lagging follower. A follower that is further
     behind receives a snapshot.
+    bytes_max: the limit on the applied entries in all logs of a node. It overrides the numbers of entries above
+    (`cluster.core.replicas.log_budget`).
+    cached_bytes_max: the limit on the durable entries that all replicas of a node keep in memory.
     """
 
     every_entries: int = 2048
     kept_entries: int = 1024
     lagging_entries: int = 8192
+    bytes_max: int = 128 * 1024 * 1024
+    cached_bytes_max: int = 32 * 1024 * 1024
+
+    @property
+    def review_bytes(self) -> int:
+        """The growth of the logs after which the limits in bytes are checked again."""
+        return min(self.bytes_max, self.cached_bytes_max) // 8
+
+    @property
+    def segment_bytes(self) -> int:
+        """The precision with which the size of a log is known."""
+        return self.bytes_max // 8192
 
 
 class SnapshotRetention(NamedTuple):

@@ -41,6 +41,7 @@ from cluster.shard.compaction import NOTHING_RETAINED, CompactionConfig, safe_fl
 from cluster.shard.health import WELL, HealthEvent
 from cluster.shard.isolations import Isolations
 from cluster.shard.leader_transfer import LeaderTransfer
+from cluster.shard.log_size import LogSize
 from cluster.shard.members import Members
 from cluster.shard.messages.divergence import AppliedItem
 from cluster.shard.messages.ready import RaftItem, ReadyBuilder, StreamKey
@@ -100,6 +101,7 @@ class ShardReplica:
         "isolation_ready",
         "isolations",
         "log",
+        "log_size",
         "malformed_messages",
         "members",
         "metadata",
@@ -187,6 +189,7 @@ class ShardReplica:
         self.request_tracker = RequestTracker(self, batcher, applier, reader, fanout, clock, tracker)
 
         self._compaction = compaction
+        self.log_size = LogSize(self.applied, compaction.segment_bytes)
         self._compact_looked_at = self.applied
         self._old = self.applied
         """The index up to which the next call of `cut_old_log` truncates the log."""
@@ -450,7 +453,11 @@ class ShardReplica:
             return Effects()
         persist = effects.persist
         if persist is not None:
+            batch_bytes = turn.batch.bytes
             self.log.persist(turn.batch, persist)
+            turn.logged_bytes += turn.batch.bytes - batch_bytes
+            if persist.snapshot is not None:
+                self.log_size.truncate(persist.snapshot.index)
             turn.persisted.append((self.id, persist.term, persist.sequence))
             if self.amnesia is not None:
                 self.amnesia.log_changed(turn.batch)
@@ -775,5 +782,26 @@ class ShardReplica:
         if self.archive is not None:
             floor = self.archive.floor(floor)
         if floor > self.log.snapshot.index:
-            self.stored.save_metadata(ShardMetadata(self.time_ms), turn)
-            self.handle(Compact(floor), now_ms, turn)
+            self._truncate_log(floor, now_ms, turn)
+
+    def shrink_log(self, floor: LogIndex, now_ms: float, turn: ReadyBuilder) -> bool:
+        """Truncate the log up to `floor`, even if followers need those entries, but only as far as a snapshot can replace it.
+
+        Return False if more documents must be checkpointed first, in which case the caller calls again.
+        """
+        floor = min(floor, self.settled)
+        if self.archive is not None:
+            floor = self.archive.floor(floor)
+        may_shrink = self.health.may_apply and self.cache.writes_checkpoints and not self._snapshot_is_not_enough
+        if floor <= self.log.snapshot.index or not may_shrink:
+            return True
+        if not self.save_some(floor, turn):
+            return False
+        for peer in self.raft.behind:  # Raft retains the log for as long as it expects a peer to install a snapshot
+            self.snapshot_failed(peer, now_ms, turn)
+        self._truncate_log(floor, now_ms, turn)
+        return True
+
+    def _truncate_log(self, floor: LogIndex, now_ms: float, turn: ReadyBuilder) -> None:
+        self.stored.save_metadata(ShardMetadata(self.time_ms), turn)
+        self.handle(Compact(floor), now_ms, turn)

@@ -782,10 +782,10 @@ def _family_options(settings: RocksSettings) -> dict[str, Options]:
     history = options(16 * MIB, lz4, zstd, bloom=False)
     # Without this, deleted history would occupy disk space until as much new data is written.
     history.add_compact_on_deletion_collector_factory(1_000, 500, 0.0)
-    # Most log entries are deleted before they reach a table file, and few are ever read.
+    # Log entries are short-lived, so only the cheapest compression pays. It runs in the background, when a memtable is flushed.
     return {
         Family.META.value: options(4 * MIB, none, none, bloom=True),
-        Family.LOG.value: options(32 * MIB, none, none, bloom=False),
+        Family.LOG.value: options(32 * MIB, lz4, lz4, bloom=False),
         Family.RECORDS.value: options(16 * MIB, lz4, zstd, bloom=True),
         Family.HISTORY.value: history,
         Family.BUNDLES.value: options(4 * MIB, zstd, zstd, bloom=False),

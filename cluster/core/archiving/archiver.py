@@ -138,7 +138,7 @@ class Archiver:
             is_cut = bool(before.archive) and max(before.through, before.base) < replica.raft.snapshot.index
             # The files are checked again: retention may have deleted some that only an outdated survivor still names.
             anew = Archived(lineage.line, archive=before.archive, gap=before.gap or is_cut)
-            hold.arrived(replace(anew, foreign=before.foreign), replica.applied, now_ms)
+            hold.arrived(replace(anew, foreign=before.foreign), replica.log_size, now_ms)
         self._ownership.look_at(replica, now_ms)
         if 0 < hold.archived.base < replica.isolations.unsafe_at:
             self._note(replica, hold, hold.archived, math.inf)
@@ -523,7 +523,7 @@ class Archiver:
             archived = replace(archived, foreign=hold.archived.foreign)
         if archived.base != hold.archived.base:
             hold.commands_based = replica.commands_run
-        hold.arrived(archived, replica.applied, at_ms)
+        hold.arrived(archived, replica.log_size, at_ms)
         replica.stored.note_archived(archived, self._context.turn.batch)
 
 

@@ -9,6 +9,7 @@ lagging            detects followers that are behind and make no progress
 halts              finds the remedy for a replica that halted at a command, and isolates the command
 aborts             decides whether an interrupted command is aborted or retried
 failures           stops a replica that raises an unexpected exception, and reports every halt
+log_budget         limits the total size of the logs, on disk and in memory
 log_retention      truncates the logs of idle shards by age
 purger             schedules the purges of deleted spaces and erased documents
 unquiesce          wakes quiescent Raft groups, a few at a time

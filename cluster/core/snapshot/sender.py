@@ -1,7 +1,9 @@
 """Sends snapshots and history. A chunk is sent when the receiver has requested it and the node's rate limit allows it.
 
 During a transfer, the sender's log retains the entries that the receiver will replay. After an interruption, it retains them
-for a while, as for a lagging follower, so that the transfer can resume (see `cluster.shard.compaction`).
+for a while, as for a lagging follower, so that the transfer can resume (see `cluster.shard.compaction`). If those entries
+outgrow both the node's budget and the snapshot, they are truncated and the transfer starts over
+(`cluster.core.replicas.log_budget`).
 
 Invariant: each transfer has at most one chunk in flight, and at most TRANSFERS_MAX run concurrently. Only the latest request
 from each replica is kept.
@@ -102,6 +104,7 @@ class _Outgoing:
     doubted: whether a document was suspected of divergence when the transfer began.
     offered: whether the snapshot has been offered to the receiver. Before the offer, the sender writes checkpoints so that all
     changes up to `point` are on disk.
+    sent_bytes: the size of the chunks sent so far.
     """
 
     replica: ShardReplica
@@ -113,6 +116,7 @@ class _Outgoing:
     offered: bool = False
     pull: SnapshotPull | None = None
     after: bytes = b""
+    sent_bytes: int = 0
 
 
 class SnapshotSender:
@@ -281,7 +285,8 @@ class SnapshotSender:
 
     def _advance(self, place: Place, transfer: _Outgoing, now_ms: float, turn: ReadyBuilder) -> None:
         node = transfer.replica.members.node_of(transfer.peer)
-        if not transfer.replica.serves or node is None:
+        point = transfer.point if transfer.pull is None else transfer.pull.point
+        if not transfer.replica.serves or node is None or point < transfer.replica.raft.snapshot.index:
             self._end(place, now_ms, turn, failed=True, told=True)
         elif not transfer.offered:
             self._offer(transfer, node, now_ms, turn)
@@ -309,7 +314,10 @@ class SnapshotSender:
             floors = replica.cache.purged.floors
             end = msgspec.msgpack.encode(SnapshotEnd(meta, replica.time_ms, doubted, *replica.cache.interval, floors))
         transfer.pull = None
-        self._bucket.charge(sum(len(name) + len(body) for name, body in records), now_ms)
+        size = sum(len(name) + len(body) for name, body in records)
+        self._bucket.charge(size, now_ms)
+        transfer.sent_bytes += size
+        replica.log_size.allowance_bytes = max(replica.log_size.allowance_bytes, transfer.sent_bytes)
         node = replica.members.node_of(transfer.peer)
         if node is not None:
             head = (replica.id, replica.replica, transfer.peer, replica.raft.term, transfer.number)

@@ -28,6 +28,7 @@ from cluster.node.loop import monotonic_ms
 from cluster.node.membership.bootstrap import first_hosts
 from cluster.placement.rules import PlacementRules
 from cluster.raft.config import RaftConfig
+from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.recent_work import RecentWork
 
 if TYPE_CHECKING:
@@ -101,6 +102,7 @@ def build_core(
                 history_ms=config.history_days * DAY_MS or math.inf,
                 uploads_kept_ms=config.uploads_kept_s * 1000,
             ),
+            compaction=CompactionConfig(bytes_max=config.log_bytes_max),
             cluster_id=storage.cluster_id,
             work=RecentWork(time.perf_counter, time.thread_time),
             stuck_at=storage.marker.stuck_at,

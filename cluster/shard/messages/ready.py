@@ -419,6 +419,8 @@ class ReadyBuilder(Struct):
     sync_needed: whether to sync all writes so far, even if this batch is empty or nothing is waiting for it.
     complete: the number of operations in `batch` to keep if the replica that is being processed raises an exception
     (`cluster.core.replicas.failures`).
+    logged_bytes: the size of the entries that were appended or applied, in this turn or earlier ones, since
+    `cluster.core.replicas.log_budget` last reset it.
     """
 
     batch: Batch = field(default_factory=Batch)
@@ -433,6 +435,7 @@ class ReadyBuilder(Struct):
     files_kept: list[str] = []
     sync_needed: bool = False
     complete: int = 0
+    logged_bytes: int = 0
 
     def take(self) -> ReadyBuilder:
         """Return the collected output and reset this builder, so that existing references to it remain usable."""

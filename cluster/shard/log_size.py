@@ -1,0 +1,76 @@
+"""The size in bytes of the applied entries in a replica's log, which `cluster.core.replicas.log_budget` limits."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+
+from cluster.empty import NO_ITEMS
+from cluster.ids import LogIndex
+from cluster.raft.log import ENTRY_OVERHEAD_BYTES
+
+
+class LogSize:
+    """A running total of a log's applied entries, with a mark every `segment_bytes`.
+
+    A size is exact at a mark, and otherwise too large by less than a segment. Nothing is stored, because a restart replays the
+    log. If a snapshot lets apply skip entries that are in the log, they are not counted, and the next truncation removes them.
+
+    allowance_bytes: the size of the largest snapshot after which a follower is still catching up. Replaying that much of the
+    log costs no more than another snapshot, so the log may exceed its share of the node's budget by this amount.
+    """
+
+    __slots__ = ("_indexes", "_last", "_segment_bytes", "_total", "_totals", "_truncated", "allowance_bytes")
+
+    def __init__(self, start: LogIndex, segment_bytes: int) -> None:
+        self._segment_bytes = segment_bytes
+        self._last = start
+        self._total = 0
+        self._truncated = 0
+        """The total at the last mark that was truncated."""
+        self._indexes: list[LogIndex] = NO_ITEMS
+        self._totals: list[int] = NO_ITEMS
+        self.allowance_bytes = 0
+
+    @property
+    def bytes(self) -> int:
+        """The size of the applied entries that the log retains."""
+        return self._total - self._truncated
+
+    def add(self, index: LogIndex, payload_bytes: int) -> int:
+        """Count an applied entry and return its size, or 0 if a replay applied it again."""
+        if index <= self._last:
+            return 0
+        size = payload_bytes + ENTRY_OVERHEAD_BYTES
+        self._last = index
+        self._total += size
+        if self._total - (self._totals[-1] if self._totals else self._truncated) >= self._segment_bytes:
+            if not self._totals:
+                self._indexes, self._totals = [], []
+            self._indexes.append(index)
+            self._totals.append(self._total)
+        return size
+
+    def after(self, index: LogIndex) -> int:
+        """Return the size of the retained entries after `index`."""
+        if index >= self._last:
+            return 0
+        marks = bisect_right(self._indexes, index)
+        return self._total - (self._totals[marks - 1] if marks else self._truncated)
+
+    def at_least_after(self, index: LogIndex) -> int:
+        """Like `after`, but round down to a mark instead of up."""
+        mark = bisect_left(self._indexes, index)
+        return self._total - self._totals[mark] if mark < len(self._totals) else 0
+
+    def floor_for(self, bytes_max: int) -> LogIndex:
+        """Return the index up to which the log must be truncated to retain at most `bytes_max`, or 0 if it already does."""
+        if self.bytes <= bytes_max:
+            return LogIndex(0)
+        mark = bisect_left(self._totals, self._total - bytes_max)
+        return self._indexes[mark] if mark < len(self._indexes) else self._last
+
+    def truncate(self, index: LogIndex) -> None:
+        """Forget the entries up to `index`."""
+        self._truncated = self._total - self.after(index)
+        marks = bisect_right(self._indexes, index)
+        self._indexes, self._totals = self._indexes[marks:] or NO_ITEMS, self._totals[marks:] or NO_ITEMS
