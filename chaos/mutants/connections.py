@@ -6,7 +6,7 @@ import math
 from typing import Any
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import IMPATIENT_VIEWERS, LOBBIES, LOBBIES_AND_LOST_STREAMS
+from chaos.mutants.reach import IMPATIENT_VIEWERS, LOBBIES, LOBBIES_AND_LOST_STREAMS, LOBBIES_BEHIND_A_BALANCER
 from cluster.core.clients.streams import Streams
 from cluster.documents.handlers.connections import DocumentConnections, connection_of
 from cluster.documents.runtime import CONNECT_CHANNEL
@@ -18,6 +18,7 @@ from cluster.shard.reads.connections import Connections
 from cluster.shard.reads.fanout import Fanout
 from cluster.shard.reads.presence import connection_name
 from cluster.shard.reads.waiting_watches import WaitingWatches
+from cluster.shard.reads.watched import WatchedDocument
 
 MUTANTS, mutant = collector()
 
@@ -32,7 +33,7 @@ def resumed_as_another(patch: Patch) -> None:
     def lets_in(connections: Connections, live: Any, stream: Any, operation: Any, who: Principal) -> bool:
         place = (id(connections), stream, operation.id)
         if admits(connections, live, stream, operation, who) and place not in reported:
-            key = (live.id.space, live.id.key, connection_name(who, stream, operation.id))
+            key = (live.id.space, live.id.key, connection_name(who, stream, operation.id, operation.session))
             connections._come(key, stream, operation.id, operation, who, live.code_hash)
             reported[place] = connections
             return False
@@ -79,3 +80,8 @@ def lost_for_good(patch: Patch) -> None:
             fanout.departed = before
 
     original = patch.set(Fanout, "close", close)
+
+
+@mutant("the gateway that a client has left ends the connection that the client resumed elsewhere", LOBBIES_BEHIND_A_BALANCER)
+def abandoned_watch_disconnects(patch: Patch) -> None:
+    patch.set(WatchedDocument, "duplicates", lambda watched, viewer: [])

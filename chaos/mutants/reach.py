@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from chaos.checkers import own_writes
 from chaos.sim import batch, bounds, faults, remains
 from chaos.sim.batch import LARGE, ORDINARY, ROUTINES, SCRIPTED, Suite
+from chaos.sim.clients import is_balanced
 from chaos.sim.days import Story
 from chaos.sim.disasters.draw import BRIEF_CUSTODY
 from chaos.sim.endings import has_endings
@@ -148,6 +149,10 @@ LOBBIES = Reach("lobbies", lambda scenario: any(work.space == "lobby" for work i
 LOBBIES_AND_LOST_STREAMS = Reach(
     "lobbies, lost streams",
     lambda scenario: LOBBIES.reaches(scenario) and any(isinstance(fault, faults.ClientBreak) for fault in scenario.faults),
+)
+LOBBIES_BEHIND_A_BALANCER = Reach(
+    "lobbies, lost streams, load balancer",
+    lambda scenario: LOBBIES_AND_LOST_STREAMS.reaches(scenario) and is_balanced(scenario.seed),
 )
 LINKS = Reach("links", lambda scenario: any(work.space == "mirror" for work in scenario.work))
 LINKS_IN_RINGS = Reach("links in rings", lambda scenario: any(work.key == "spin0" for work in scenario.work))

@@ -54,6 +54,8 @@ AWAY_MS = (5.0, 80.0, 300.0, 700.0)
 CLIENT_RESTARTED = "ASKER_GONE"
 """The reason recorded in the history if a client process ends before its response arrives. It is not a cluster error."""
 LOOK_BESIDE_MS = 20.0
+BALANCED_SEEDS = 0.25
+"""The share of seeds in which clients are behind a load balancer, which may take a reconnecting client to any gateway."""
 UNARY_TIMEOUT_MS = 3_000.0
 ASKING_SEEDS, ASKING_CHANGES, ASKED_MAX = 0.25, 0.2, 16
 """The share of seeds in which viewers change watch arguments, the probability per delta, and the limit per client."""
@@ -66,6 +68,11 @@ def asker_gone() -> Reply:
     return Reply(0, failure=Failure(CLIENT_RESTARTED, "whoever asked is gone", False, "unknown"))
 
 
+def is_balanced(seed: int) -> bool:
+    """Return whether the clients of a seed are behind a load balancer."""
+    return Streams(seed).named("balancer").random() < BALANCED_SEEDS
+
+
 class SessionClient:
     """A simulated client application that runs the real session state machine, with its watches and reconnects."""
 
@@ -76,7 +83,8 @@ class SessionClient:
         self.principal = world.principals[self.name] = world.scenario.principal(number)
         self.stream: SessionStream | None = None
         self._lost: SessionStream | None = None
-        """The stream that the network broke. The client first reconnects to the same node."""
+        """The stream that the network broke. Without a load balancer, the client first reconnects to the same node."""
+        self._is_balanced = is_balanced(world.scenario.seed)
         self._source = world.streams.named(f"client/{self.name}")
         settings = Settings(
             window=limits.client_window,
@@ -262,12 +270,12 @@ class SessionClient:
         if self.stream is not None:
             return
         lost, self._lost = self._lost, None
-        node = lost.node if lost is not None else self.world.gateway(NodeId(self._gateways.take()))
+        node = lost.node if lost is not None and not self._is_balanced else self.world.gateway(NodeId(self._gateways.take()))
         if not self.world.accepts_clients(node):
             self._redial()
             return
         place = (self.world, node, self.principal, self._source, self._on_events, self._on_end)
-        self.stream = SessionStream(*place, name=self.machine.session, earlier=lost)
+        self.stream = SessionStream(*place, name=self.machine.session, earlier=lost, is_balanced=self._is_balanced)
         if self.stream.resumes:
             self.world.marks["clients_resumed"] += 1
         self.world.opened(self.stream)

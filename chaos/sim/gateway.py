@@ -2,7 +2,8 @@
 
 Client sessions are served by the real gateway session. When the network breaks a stream, the gateway keeps the session for a
 grace period, as `cluster.gateway.websocket_sessions` does. The client can resume it on a new stream to the same node process,
-possibly before the gateway has noticed that the old stream is broken.
+possibly before the gateway has noticed that the old stream is broken. A client behind a load balancer may reach another
+gateway, which then serves the same connections.
 """
 
 from __future__ import annotations
@@ -22,10 +23,8 @@ from cluster.gateway.backend import Deliver, Follow
 from cluster.gateway.identity import Caller
 from cluster.gateway.limits import Limits
 from cluster.gateway.session import Dependencies, Session
-from cluster.ids import Principal
 from cluster.session.client_events import Frame
 from cluster.session.operations import Delta, Operation, Reply
-from cluster.shard.reads.presence import connection_name
 
 if TYPE_CHECKING:
     from chaos.sim.node import SimulatedNode
@@ -126,9 +125,10 @@ class SessionStream(Stream):
 
     name: the session's ID.
     earlier: the client's broken stream, whose session this stream resumes if possible.
+    is_balanced: whether the client is behind a load balancer, and so asks for connections that can move between gateways.
     """
 
-    def __init__(self, *given: Any, name: bytes, earlier: SessionStream | None) -> None:
+    def __init__(self, *given: Any, name: bytes, earlier: SessionStream | None, is_balanced: bool) -> None:
         super().__init__(*given)
         kept = earlier.hand_over(self.node) if earlier is not None else None
         self.resumes = kept is not None
@@ -136,6 +136,7 @@ class SessionStream(Stream):
         session = kept or Session(_Backend(self.node), LIMITS, Caller(self._principal), lambda: ANY_TIME_MS)
         self._session: Session | None = session
         first = encode_frame(Frame(name, [], []))
+        first.open.resumes = is_balanced
         self._inside(lambda session: session.open(first, Dependencies(), lambda: self._write(session), self._failed))
         if self.resumes:
             left = session.left
@@ -228,7 +229,7 @@ class _NodeStream:
         self._node.submit(self._number, [], [(watch, credit_bytes)])
 
     def connection(self, principal: str, watch: int) -> str:
-        return connection_name(Principal.parse(principal), (self._node.name, self._number), watch)
+        return self._node.core.streams.connection(self._number, principal, watch)
 
     def close(self) -> None:
         self._node.close_stream(self._number)

@@ -124,6 +124,8 @@ class Session:
         self._arrived: Callable[[], None]
         self._failed: Callable[[ClusterError], None]
         self._identity = b""
+        self._resumes = False
+        """Whether the client reopens its watches under the same IDs after a reconnect, to this gateway or another."""
         self.takes_runs = False
         """Whether the client supports run-encoded replies."""
         self.write_through: Callable[[list[Reply | Delta]], None] | None = None
@@ -219,6 +221,7 @@ class Session:
         if len(request.client_name.encode()) > CLIENT_NAME_BYTES_MAX:
             raise TooLarge(f"the client name must be at most {CLIENT_NAME_BYTES_MAX} bytes", limit="client_name_bytes_max")
         self._identity = scoped_session(self._principal, request.session)
+        self._resumes |= request.resumes
         self.takes_runs |= request.takes_runs
 
     def take(self, frame: wire.SessionRequest) -> None:
@@ -361,6 +364,8 @@ class Session:
         given = (watch.arguments, watch.arguments_version, watch.presence, watch.query)
         operation = watch_operation(request.document, resume, watch.credit_bytes, self._principal, self._limits, *given)
         operation.id = request.id
+        if self._resumes and operation.key:
+            operation.session = self._identity
         if before is not None and (before.space, before.key) != (operation.space, operation.key):
             raise InvalidRequest(f"id {request.id} already belongs to a watch on {before.space}/{before.key}")
         self.left.discard(request.id)

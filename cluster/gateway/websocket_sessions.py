@@ -220,7 +220,7 @@ class WebSocketSessions:
         self._resumable[name] = connection
 
     def keeps(self, name: bytes, connection: WebSocketConnection) -> bool:
-        """Whether the session is still resumable. No session is once the server is shutting down."""
+        """Whether the session is still resumable."""
         return self._resumable.get(name) is connection
 
     def forget(self, connection: WebSocketConnection, name: bytes) -> None:
@@ -231,7 +231,6 @@ class WebSocketSessions:
 
     def leave(self, reason: str) -> None:
         """Redirect all clients to other gateways, with staggered delays to avoid a thundering herd."""
-        self._resumable.clear()
         for place, connection in enumerate(list(self.connections)):
             connection.leave(reason, place % LEAVING_MS_MAX)
 
@@ -269,6 +268,8 @@ class WebSocketConnection:
         self._writable = True
         self._taking = False
         self._over = False
+        self._is_leaving = False
+        """Whether the gateway is stopping. It then keeps the session only for a client that says that it resumes elsewhere."""
         self._heard = False
         self._unsent = 0
         """The size of the transport's write buffer at the last ping."""
@@ -366,7 +367,7 @@ class WebSocketConnection:
         self._hold(0)
         if self._backlog is not None:
             self._backlog.close()
-        self._end(returning=True)
+        self._end(returning=self._over or not self._is_leaving)
         if self._session is None:
             self._gone()
         else:
@@ -534,9 +535,15 @@ class WebSocketConnection:
         if self._over:
             self._gone()
         else:
+            self._is_leaving = True
             told = goaway(reason, self._dependencies().gateways if self.is_open else (), retry_after_ms)
             self._write(Opcode.TEXT, frames.encode_message(told))
-            self._loop.call_later(CLOSING_S, self._close, GOING.to_bytes(2, "big"))
+            self._loop.call_later(CLOSING_S, self._dismiss)
+
+    def _dismiss(self) -> None:
+        """Close the socket and end the session, which the client has had time to resume at another gateway."""
+        self._close(GOING.to_bytes(2, "big"))
+        self._end()
 
     def send_on(self, gateway: str) -> None:
         """Ask the client to move to another gateway. If it does not manage in time, it can resume its session here."""

@@ -8,11 +8,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
 from cluster.gateway.backend import Deliver, Follow
-from cluster.ids import SYSTEM_SHARD, NodeId, Principal, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.node.call_times import CallTimes, OpenCalls
 from cluster.node.loop import NodeLoop, monotonic_ms
 from cluster.session.operations import Delta, Operation, Reply
-from cluster.shard.reads.presence import connection_name
 
 if TYPE_CHECKING:
     from cluster.node.tracing import Tracing
@@ -45,7 +44,7 @@ class NodeStream:
 
     def connection(self, principal: str, watch: int) -> str:
         """See `cluster.gateway.backend.Stream`."""
-        return connection_name(Principal.parse(principal), (self._loop.core.router.node, self._number), watch)
+        return self._loop.core.streams.connection(self._number, principal, watch)
 
     def close(self) -> None:
         self._loop.close_stream(self._number)

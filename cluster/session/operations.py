@@ -115,7 +115,8 @@ class Operation(Struct, array_like=True, gc=False):
         send, it is a Delivery (`cluster.documents.handlers.outbox`). For a WATCH of an export by the principal SUBSCRIBER, it
         is a FollowOrder (`cluster.shard.reads.subscribers`).
     session, sequence, acked_through: identify a command for deduplication (`cluster.session.table`). With sequence 0, `session`
-        is an idempotency key and implies no order.
+        is an idempotency key and implies no order. A WATCH of a document has a session if its client can resume it at another
+        gateway (`cluster.shard.reads.presence.connection_name`).
     epoch, index: for a READ with AT_LEAST, the minimum position. For WATCH, the position to resume after; index -1 requests a
         full view.
     credit: for WATCH, how many bytes may be in flight to the viewer.

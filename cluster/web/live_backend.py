@@ -12,11 +12,9 @@ import msgspec
 
 from cluster.errors import InvalidRequest
 from cluster.gateway.backend import Deliver, Follow
-from cluster.ids import Principal
 from cluster.session.failures import error_of
 from cluster.session.operations import Delta, Operation, Reply
-from cluster.shard.reads.presence import connection_name
-from cluster.simulate.node import NODE, SimulatedNode
+from cluster.simulate.node import SimulatedNode
 from cluster.web.development_node import DevelopmentNode
 
 
@@ -71,7 +69,7 @@ class DevelopmentStream:
 
     def connection(self, principal: str, watch: int) -> str:
         """Return the connection name under which the document knows a watch."""
-        return connection_name(Principal.parse(principal), (NODE, self._number), watch)
+        return self._simulated.core.streams.connection(self._number, principal, watch)
 
     def close(self) -> None:
         """Close the stream and all its watches."""

@@ -240,6 +240,16 @@ async def test_after_each_loss_a_page_has_all_the_time_to_open_its_watches_again
     assert list(stream.watches) == [2]
 
 
+async def test_a_gateway_that_stops_keeps_the_watches_of_a_page_that_moves_to_another() -> None:
+    async with serving(limits=GRACE) as caller, socket(caller.port, first=COMES_BACK) as page:
+        await looking(page)
+        stopping = asyncio.create_task(caller.gateway.stop(grace_ms=2_000))
+        assert "goaway" in await page.message()
+        page.frame((4001).to_bytes(2), CLOSE)
+        await stopping
+        assert [list(stream.watches) for stream in caller.backend.streams] == [[2]]
+
+
 async def test_a_gateway_that_stops_waits_for_nobody() -> None:
     async with serving(limits=GRACE) as caller:
         async with socket(caller.port, first=COMES_BACK) as lost, socket(caller.port) as page:

@@ -40,12 +40,13 @@ from cluster.errors import (
     TooLarge,
     Unavailable,
 )
-from cluster.ids import SYSTEM_SHARD, NodeId, Position, ShardId
+from cluster.ids import SYSTEM_SHARD, NodeId, Position, Principal, ShardId
 from cluster.session.failures import failure_of
 from cluster.session.operations import COMMAND_KINDS, TAKES_CROWDS, Consistency, Delta, Failure, Kind, Operation, Reply
 from cluster.shard.messages.ready import crowds_of
-from cluster.shard.model.entries import SUBSCRIBER
+from cluster.shard.model.entries import RULES, SUBSCRIBER
 from cluster.shard.reads.fanout import CREDIT_DEFAULT_BYTES
+from cluster.shard.reads.presence import connection_name
 from cluster.shard.reads.subscribers import interruption
 from cluster.shard.refusals import failure_for_clients
 from cluster.shard.replica import ShardReplica
@@ -324,6 +325,13 @@ class Streams:
         if stream is not None:
             stream.out_deltas.append(delta)
             self._touched[number] = None
+
+    def connection(self, number: int, principal: str, watch: int) -> str:
+        """Return the name under which a document knows one of a stream's watches."""
+        stream = self._streams.get(number)
+        known = stream.watches.get(watch) if stream else None
+        session = b"" if known is None else known.operation.session
+        return connection_name(Principal.parse(principal), (self._router.node, number), watch, session)
 
     def grant(self, number: int, watch: int, credit_bytes: int) -> None:
         stream = self._streams.get(number)
@@ -755,6 +763,10 @@ class Streams:
         epoch, index = (operation.epoch, operation.index) if operation.index >= 0 else (0, -1)
         operation.credit = operation.credit or CREDIT_DEFAULT_BYTES
         operation.sender_takes = TAKES_CROWDS
+        if before is not None:
+            operation.session = before.operation.session  # the connection keeps its name
+        elif not RULES[self._metadata.semantics].moves_connections:
+            operation.session = b""  # older leaders would name the connection differently
         answer_by_ms = now_ms + REMOTE_OPERATION_TIMEOUT_MS
         watch = Watch(operation, shard, epoch, index, operation.credit, answer_by_ms, operation.version)
         if before is not None:

@@ -1,8 +1,8 @@
 """Presence: ephemeral values that the connections to a document share. They appear in views but are not logged.
 
-A value belongs to one watch of one stream, and is named `principal#tag`. The tag is a digest of the watch's identity at its
-gateway, so the name survives a leader change. Each viewer holds a revision, and all viewers at the same revision share the
-patch to the latest one. A viewer that opens a watch or falls too far behind receives all values.
+A value belongs to one connection, which is named `principal#tag` (`connection_name`). Each viewer holds a revision, and all
+viewers at the same revision share the patch to the latest one. A viewer that opens a watch or falls too far behind receives all
+values.
 
 Invariant: the number of connections and the size of each value are bounded. A viewer's values are correct after every delta.
 """
@@ -28,9 +28,12 @@ GONE_MAX: Final = 256
 _TAG_BYTES: Final = 4
 
 
-def connection_name(who: Principal, stream: StreamKey, watch: int) -> str:
-    """Return the name of a watch's connection, `principal#tag`."""
-    place = f"{stream[0]}\0{stream[1]}\0{watch}".encode()
+def connection_name(who: Principal, stream: StreamKey, watch: int, session: bytes = b"") -> str:
+    """Return the name of a watch's connection, `principal#tag`. It is the same at every leader.
+
+    session: the session of a client that resumes its watches. The name is then also the same at every gateway.
+    """
+    place = b"%b\0%d" % (session, watch) if session else f"{stream[0]}\0{stream[1]}\0{watch}".encode()
     return f"{who}#{blake2b(place, person=b'moot.presence', digest_size=_TAG_BYTES).hexdigest()}"
 
 

@@ -412,14 +412,16 @@ class Reader:
                 self._fanout.admit(live, who, seen, operation.arguments)
                 if not doorkeeper.lets_in(live, stream, operation, who):
                     return None
-            crowds = operation.sender_takes == TAKES_CROWDS
-            self._fanout.open(live, stream, operation.id, who, seen, operation.credit, turn, *given, takes_crowds=crowds)
+            crowds, credit = operation.sender_takes == TAKES_CROWDS, operation.credit
+            self._fanout.open(
+                live, stream, operation.id, who, seen, credit, turn, *given, takes_crowds=crowds, session=operation.session
+            )
         except ClusterError:
             if doorkeeper is not None:
-                doorkeeper.not_opened(live, stream, operation.id, who)
+                doorkeeper.not_opened(live, stream, operation)
             raise
         if doorkeeper is not None:
-            doorkeeper.opened(live, stream, operation.id, who)
+            doorkeeper.opened(live, stream, operation)
         return Reply(operation.id, live.epoch, live.index)
 
     def _follow(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, unanswered: Unanswered) -> Reply | None:

@@ -18,6 +18,7 @@ from typing import Final
 from cluster.empty import NO_ENTRIES
 from cluster.ids import Principal, ShardId
 from cluster.shard.messages.ready import StreamKey, crowds_of
+from cluster.shard.reads.presence import connection_name
 
 Sight = tuple[Hashable, bytes]
 """What a view depends on: the viewer's class, and its arguments in canonical form."""
@@ -54,6 +55,8 @@ class Viewer:
     late: whether the viewer has been skipped for lack of credit since its last delta, without a check of the gate.
     crowd: the viewer's watch group, if any. While the viewer is in a group, `epoch` and `index` are stale, and `credit_bytes`
     does not reflect the data sent to the group.
+    session: the client's session, if the client can resume this watch at another gateway.
+    presented: the last presence value that the client set through this watch.
     """
 
     stream: StreamKey
@@ -71,6 +74,13 @@ class Viewer:
     takes_crowds: bool = False
     crowd: WatchGroup | None = None
     late: bool = False
+    session: bytes = b""
+    presented: bytes = b""
+
+    @property
+    def connection(self) -> str:
+        """The name under which the document and the other viewers know this viewer."""
+        return connection_name(self.who, self.stream, self.watch, self.session)
 
 
 @dataclass(slots=True)

@@ -53,6 +53,7 @@ class WatchedDocument:
         "_classified",
         "_holders",
         "_numbers",
+        "_resumable",
         "_rights",
         "_served_rights",
         "before",
@@ -89,6 +90,8 @@ class WatchedDocument:
         self.before: Instance | None = None
         self.incomplete_at = (0, -1)
         self.viewers: dict[tuple[StreamKey, int], Viewer] = {}
+        self._resumable: dict[tuple[bytes, int], list[Viewer]] = NO_ENTRIES
+        """The viewers that have a session, by session and watch ID, oldest first."""
         self.projections: dict[Sight, tuple[int, int, Projection]] = {}
         self.shown = _shown_in(live.instance)
         self.told = live.instance is not None and live.instance.connections is not None
@@ -198,13 +201,29 @@ class WatchedDocument:
         """Add a viewer."""
         self.viewers[(viewer.stream, viewer.watch)] = viewer
         self._holders[viewer.held] += 1
+        if viewer.session:
+            self._resumable = self._resumable or {}
+            self._resumable.setdefault((viewer.session, viewer.watch), []).append(viewer)
 
-    def remove(self, key: tuple[StreamKey, int]) -> None:
-        """Remove a viewer. Zeroing its credit makes any round that still references it skip it."""
+    def remove(self, key: tuple[StreamKey, int]) -> Viewer:
+        """Remove and return a viewer. Zeroing its credit makes any round that still references it skip it."""
         viewer = self.single(key)
         del self.viewers[key]
         viewer.credit_bytes = 0
         self._release(viewer.held)
+        if viewer.session:
+            if others := self.duplicates(viewer):
+                self._resumable[viewer.session, viewer.watch] = others
+            else:
+                del self._resumable[viewer.session, viewer.watch]
+        return viewer
+
+    def duplicates(self, viewer: Viewer) -> list[Viewer]:
+        """Return the other viewers with the same connection, oldest first.
+
+        A client that resumes a watch at another gateway has two viewers until the first gateway gives up on it.
+        """
+        return [each for each in self._resumable.get((viewer.session, viewer.watch), ()) if each is not viewer]
 
     # -- watch groups ------------------------------------------------------------------------------------------------
 

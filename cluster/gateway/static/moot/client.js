@@ -326,7 +326,7 @@ export class Client {
    * lead to another cluster from here. */
   begin(link) {
     if (link.isOver) return;
-    if (this.link) this.drop(this.link);
+    if (this.link) this.drop(this.link, RETURNING); // its gateway keeps the connections until this one has reopened them
     this.next = undefined;
     this.link = link;
     link.isFirst = !this.begun;
