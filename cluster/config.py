@@ -33,6 +33,7 @@ FSYNC_MODES = ("auto", "inline", "thread")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("text", "json")
 LABELS = ("host", "zone")
+CACHE_BYTES_DEFAULT = 256 << 20
 SHARDS_DEFAULT = 3
 PEER_PORT_DEFAULT = 7401
 REPLICATION_FACTOR_DEFAULT = 3
@@ -440,7 +441,7 @@ class NodeConfig:
         "The maximum size of the node's in-memory cache of documents. On a machine with spare memory, increase it to reduce "
         "disk reads.",
         unit="bytes",
-        default=256 << 20,
+        default=CACHE_BYTES_DEFAULT,
     )
     checkpoints: str = _setting(
         Choice(("on", "off")),

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from statistics import median
 from typing import Final
 
@@ -46,6 +49,14 @@ def sample(node: str, process: psutil.Process, clients: int, storage_bytes: int,
     except psutil.NoSuchProcess:
         return None
     return Sample(node, process.pid, at_s, *used, clients, times.user + times.system)
+
+
+def peak_bytes(pid: int) -> int:
+    """Return the highest resident memory that a process has had, or 0 if the system does not report it."""
+    with suppress(OSError):
+        if found := re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{pid}/status").read_text("utf-8")):
+            return int(found[1]) * 1024
+    return 0
 
 
 @dataclass(frozen=True, slots=True)

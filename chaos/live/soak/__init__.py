@@ -2,6 +2,8 @@
 
 run.py             starts the cluster, injects faults and takes samples
 workload.py        the mixed load, and the check that no acknowledged write was lost
+library.py         the additional load at real size: large documents and files
+book.py            its document type
 room.py            the document type that expires
 time_lapse.py      shortens retention periods and shrinks caches in the nodes
 records.py         the file of samples

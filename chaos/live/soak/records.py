@@ -1,6 +1,6 @@
 """The records of a soak test, stored as JSON lines: a plan, then samples and faults, and an ending.
 
-Times are in seconds since the load started.
+Times are in seconds since the load started. They are 0 while a run at real size writes its library.
 """
 
 from __future__ import annotations
@@ -17,19 +17,30 @@ class Plan(msgspec.Struct, tag="plan"):
 
     rates: the operations per second of each kind.
     survivors: the processes that are never restarted, because a restart would hide their leaks.
+    cache_bytes_max: the nodes' cache size in a run at real size, and otherwise 0.
     """
 
     rates: dict[str, float]
     survivors: list[str]
+    cache_bytes_max: int = 0
 
 
 class Usage(msgspec.Struct):
-    """The resident memory, file descriptors and total CPU time of a process."""
+    """The resident memory, file descriptors, total CPU time and peak resident memory of a process."""
 
     pid: int
     memory_bytes: int
     files: int
     cpu_s: float
+    peak_bytes: int = 0
+
+
+class Stored(msgspec.Struct):
+    """The bytes that clients have stored, as the arguments of `cluster.node.sizing.disk_bytes_max`."""
+
+    state_bytes: int = 0
+    history_bytes: int = 0
+    file_bytes: int = 0
 
 
 class Sample(msgspec.Struct, tag="sample"):
@@ -38,6 +49,7 @@ class Sample(msgspec.Struct, tag="sample"):
     latencies_ms: the latency of each successful operation, by kind.
     errors: the transient errors of the other operations.
     load_average: the machine's one-minute load average.
+    stored: what clients have stored so far, in a run at real size.
     """
 
     at_s: float
@@ -46,6 +58,7 @@ class Sample(msgspec.Struct, tag="sample"):
     latencies_ms: dict[str, list[float]]
     errors: list[str]
     load_average: float
+    stored: Stored | None = None
 
 
 class Injected(msgspec.Struct, tag="fault"):

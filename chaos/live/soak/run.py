@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import os
 import time
 from collections.abc import Awaitable, Callable
@@ -16,6 +17,7 @@ from chaos.live import usage
 from chaos.live.hooks import HookedLauncher
 from chaos.live.processes import LiveCluster, NotReached
 from chaos.live.soak import time_lapse
+from chaos.live.soak.library import LIBRARY_MIX, LibraryWorkload
 from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample, Usage, append
 from chaos.live.soak.verdict import SAMPLE_S
 from chaos.live.soak.workload import MIX, Workload
@@ -30,31 +32,41 @@ OUTAGE_S: Final = 3.0
 """Long enough for an election."""
 REST_S: Final = 45.0
 """The interval between faults. A short run reduces it, to include every kind of fault."""
+CATCH_UP_S: Final = 600.0
+FIXED_FILES: Final = ("RESERVE", "LOG")
+"""The disk reserve, and RocksDB's diagnostic logs, which rotate. They would hide a slow growth."""
 
 
-def run_soak(folder: Path, seconds: float, rate: float, on_second: Callable[[], None]) -> Path:
-    """Run a soak test in a new directory, and return the file of its records. Raises WrongUsage."""
+def run_soak(folder: Path, seconds: float, rate: float, on_second: Callable[[], None], *, cache_bytes_max: int = 0) -> Path:
+    """Run a soak test in a new directory, and return the file of its records. Raises WrongUsage.
+
+    cache_bytes_max: run at real size, with this cache and otherwise with default settings.
+    """
     try:
         folder.mkdir(parents=True)
     except OSError as error:
         raise WrongUsage(f"cannot create {folder}: {error.strerror}", next_step="name a new directory: --output DIR") from None
     path = folder / "samples.jsonl"
     save = partial(append, path)
-    plan = Plan({kind: share * rate for kind, share in MIX.items()}, SURVIVORS)
+    mix = MIX | LIBRARY_MIX if cache_bytes_max else MIX
+    plan = Plan({kind: share * rate for kind, share in mix.items()}, SURVIVORS, cache_bytes_max)
     save(plan)
 
     async def run(cluster: Path, launcher: HookedLauncher) -> int:
-        live = LiveCluster(cluster)
+        live = LiveCluster(cluster, settings={"cache_bytes_max": cache_bytes_max} if cache_bytes_max else None)
         live.local.launcher = launcher
         async with live:
             await live.start_routers(ROUTERS)
-            async with Workload(live) as load:
+            async with LibraryWorkload(live, cache_bytes_max) if cache_bytes_max else Workload(live) as load:
                 soak = _Soak(live, load, seconds, save)
+                await soak.prepare()
                 await first_of([load.run(plan.rates), soak.run(), every_second(on_second)])
-                return await load.verify()
+                verified = await load.verify()
+                soak.sample()
+                return verified
 
     try:
-        with closing(HookedLauncher(folder.absolute() / "site", [time_lapse.apply])) as launcher:
+        with closing(HookedLauncher(folder.absolute() / "site", [] if cache_bytes_max else [time_lapse.apply])) as launcher:
             save(Ending(verified=asyncio.run(run(folder.absolute() / "cluster", launcher))))
     except* (NotReached, ClusterError, CommandFailed) as errors:
         first = errors.exceptions[0]
@@ -70,15 +82,32 @@ class _Soak:
         self._load = load
         self._seconds = seconds
         self._save = save
-        self._began_s = time.monotonic()
+        self._library = load if isinstance(load, LibraryWorkload) else None
+        self._began_s = math.inf
 
     @property
     def _now_s(self) -> float:
-        return round(time.monotonic() - self._began_s, 1)
+        return round(max(0.0, time.monotonic() - self._began_s), 1)
+
+    async def prepare(self) -> None:
+        """Write the library, if there is one."""
+        if self._library is not None:
+            await first_of([self._fill(self._library), self._keep_sampling()])
 
     async def run(self) -> None:
+        self._began_s = time.monotonic()
         await first_of([self._inject_faults(), self._keep_sampling()])
-        self._sample()
+
+    async def _fill(self, library: LibraryWorkload) -> None:
+        """Write the library. One node misses the second quarter of it, which is more than logs retain, and needs snapshots."""
+        live, quarter = self._live, len(library.books) // 4
+        await library.fill(library.books[:quarter])
+        await live.kill(victim := live.local.find("n3"))
+        await library.fill(library.books[quarter : 2 * quarter])
+        live.local.start(victim)
+        await library.fill(library.books[2 * quarter :])
+        await live.healthy(CATCH_UP_S)
+        self._save(Injected(self._now_s, live.faults[-1].what))
 
     async def _inject_faults(self) -> None:
         """Inject one fault at a time, and return when the time is up."""
@@ -105,23 +134,28 @@ class _Soak:
     async def _keep_sampling(self) -> None:
         while True:
             await asyncio.sleep(SAMPLE_S)
-            self._sample()
+            self.sample()
 
-    def _sample(self) -> None:
+    def sample(self) -> None:
         local, processes = self._live.local, {}
         for server in local.servers:
             process = local.process(server)
             if process and (seen := usage.sample(server.node_id, process, clients=0, storage_bytes=0, at_s=self._now_s)):
-                processes[server.node_id] = Usage(seen.pid, seen.memory_bytes, seen.files, round(seen.cpu_s, 2))
-        disks = {node.node_id: _disk_bytes(local.data_path(node)) for node in local.nodes}
-        self._save(Sample(self._now_s, processes, disks, *self._load.drain(), os.getloadavg()[0]))
+                processes[server.node_id] = Usage(
+                    seen.pid, seen.memory_bytes, seen.files, round(seen.cpu_s, 2), usage.peak_bytes(seen.pid)
+                )
+        stored = None if self._library is None else self._library.stored
+        ignored = FIXED_FILES if stored is None else ()
+        disks = {node.node_id: _disk_bytes(local.data_path(node), ignored) for node in local.nodes}
+        self._save(Sample(self._now_s, processes, disks, *self._load.drain(), os.getloadavg()[0], stored))
 
 
-def _disk_bytes(folder: Path) -> int:
-    """Return the size of a data directory, without the fixed reserve and RocksDB's diagnostic logs, which rotate."""
+def _disk_bytes(folder: Path, ignored: tuple[str, ...]) -> int:
+    """Return the size of a data directory, without the files whose names start with one of `ignored`."""
     total = 0
-    for path in folder.rglob("*"):
-        if not path.name.startswith(("RESERVE", "LOG")):
-            with suppress(FileNotFoundError):
-                total += path.stat().st_size
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            if not name.startswith(ignored):
+                with suppress(FileNotFoundError):
+                    total += Path(parent, name).stat().st_size
     return total

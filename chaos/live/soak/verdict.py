@@ -2,6 +2,8 @@
 
 The first third of a run is warm-up. Each series is compared between the first and the last third of the remainder, by its lower
 quartile: garbage, pending compactions, faults and other programs on the machine raise the peaks, but a leak raises the floor.
+
+At real size, history accumulates and nothing levels off. Instead, every sample must be within the formulas of the manual.
 """
 
 from __future__ import annotations
@@ -10,6 +12,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
+
+from cluster.node.sizing import disk_bytes_max, memory_bytes_max
+from msgspec.structs import asdict
 
 from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample
 
@@ -45,6 +50,16 @@ class Level:
 
 
 @dataclass(frozen=True, slots=True)
+class Peak:
+    """One measure of a process at the sample in which it came closest to its formula, and that formula's value."""
+
+    subject: str
+    measure: str
+    peak: float
+    limit: float
+
+
+@dataclass(frozen=True, slots=True)
 class Verdict:
     """The result of a run. `reasons` says why it did not pass, and `errors` counts transient errors."""
 
@@ -56,6 +71,7 @@ class Verdict:
     errors: int
     faults: int
     verified: int
+    peaks: list[Peak]
 
 
 def judge(records: Sequence[Record]) -> Verdict:
@@ -69,9 +85,15 @@ def judge(records: Sequence[Record]) -> Verdict:
     errors = [error for each in samples for error in each.errors]
     windows = [(seconds * 3 / 9, seconds * 5 / 9), (seconds * 7 / 9, seconds)]
     early, late = ([each for each in samples if start < each.at_s <= end] for start, end in windows)
-    levels = list(_levels(_series(plan, early), _series(plan, late)))
+    levels = [] if plan.cache_bytes_max else list(_levels(_series(plan, early), _series(plan, late)))
+    peaks = _peaks(plan, samples)
 
-    failures, doubts = [], list(_restarts(plan, samples))
+    failures = [
+        f"{each.subject}: {each.measure} reached {each.peak:.0f}, but the formula allows {each.limit:.0f}"
+        for each in peaks
+        if each.peak > each.limit
+    ]
+    doubts = list(_restarts(plan, samples))
     if not isinstance(ending, Ending):
         doubts.append("the run has not finished, so its writes are not verified")
         ending = Ending()
@@ -93,7 +115,21 @@ def judge(records: Sequence[Record]) -> Verdict:
         if len(errors) > ERROR_SHARE_MAX * operations:
             failures.append(f"{len(errors)} operations failed; the last was {errors[-1]}")
     outcome: Outcome = "failed" if failures else "inconclusive" if doubts else "passed"
-    return Verdict(outcome, failures + doubts, levels, seconds, operations, len(errors), len(faults), ending.verified)
+    return Verdict(outcome, failures + doubts, levels, seconds, operations, len(errors), len(faults), ending.verified, peaks)
+
+
+def _peaks(plan: Plan, samples: list[Sample]) -> list[Peak]:
+    found: dict[tuple[str, str], list[tuple[int, int]]] = defaultdict(list)
+    for sample in samples:
+        if sample.stored is not None:
+            for name, used in sample.processes.items():
+                found["memory (MiB)", name].append(
+                    (max(used.memory_bytes, used.peak_bytes), memory_bytes_max(plan.cache_bytes_max))
+                )
+            for name, size in sample.disk_bytes.items():
+                found["disk (MiB)", name].append((size, disk_bytes_max(**asdict(sample.stored))))
+    closest = {key: max(values, key=lambda pair: pair[0] / pair[1]) for key, values in sorted(found.items())}
+    return [Peak(name, measure, peak / 2**20, limit / 2**20) for (measure, name), (peak, limit) in closest.items()]
 
 
 def _load_average(window: list[Sample]) -> float:

@@ -54,6 +54,9 @@ def check_tally(key: str, view: dict[str, Any], acknowledged: int) -> None:
 class Workload(Users):
     """The clients of a soak test. Each tally has a permanent session that writes and watches, and others come and go."""
 
+    _SESSION_WRITES = frozenset({"message"})
+    """The kinds of operation that must never fail, because a session hides every injected fault from its writer."""
+
     def __init__(self, live: LiveCluster) -> None:
         super().__init__(live)
         self._clients: dict[str, Client] = {}
@@ -72,9 +75,8 @@ class Workload(Users):
             await self._clients[key].create(TALLIES, key)
             self._start(self._follow(key))
 
-    async def run(self, rates: dict[str, float]) -> None:
-        """Start operations at these rates until cancelled. Raises an ExceptionGroup if a check fails."""
-        operations: dict[str, Operation] = {
+    def _operations(self) -> dict[str, Operation]:
+        return {
             "message": self._message,
             "read": self._read,
             "watch": self._watch,
@@ -83,6 +85,10 @@ class Workload(Users):
             "aggregate": self._aggregate,
             "file": self._file,
         }
+
+    async def run(self, rates: dict[str, float]) -> None:
+        """Start operations at these rates until cancelled. Raises an ExceptionGroup if a check fails."""
+        operations = self._operations()
 
         async def repeat(kind: str, phase: float) -> None:
             began_s = time.monotonic()
@@ -116,12 +122,12 @@ class Workload(Users):
     async def _measure(self, kind: str, operation: Operation, number: int) -> None:
         began_s = time.monotonic()
         try:
-            async with asyncio.timeout(None if kind == "message" else TIMEOUT_S):
+            async with asyncio.timeout(None if kind in self._SESSION_WRITES else TIMEOUT_S):
                 answered_s = await operation(number) or time.monotonic()
         except (ClusterError, OSError, WebSocketException) as error:
             transient = not isinstance(error, ClusterError) or error.retryable or isinstance(error, OutcomeUnknown)
             description = f"{kind} {number}: {type(error).__name__}: {error}"
-            if kind == "message" or not transient:  # a session must hide every injected fault from its writer
+            if kind in self._SESSION_WRITES or not transient:
                 raise NotReached(description) from error
             self._errors.append(description)
         else:

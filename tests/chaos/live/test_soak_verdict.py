@@ -6,9 +6,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from cluster.node.sizing import disk_bytes_max, memory_bytes_max
 
 from chaos.live.processes import NotReached
-from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample, Usage, append
+from chaos.live.soak.library import Layout, check_book, shelves
+from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample, Stored, Usage, append
 from chaos.live.soak.verdict import judge
 from chaos.live.soak.workload import check_tally
 from tests.cli.terminal import called
@@ -90,6 +92,34 @@ def test_only_frequent_transient_errors_fail() -> None:
 def test_a_lost_message_is_detected(last: dict[str, int], wrong: list[str]) -> None:
     with pytest.raises(NotReached):
         check_tally("a", {"last": last, "wrong": wrong}, 5)
+
+
+@pytest.mark.parametrize(("memory", "disk", "reasons"), [(0, 0, []), (1, 0, ["n1: memory"]), (0, 1, ["n2: disk"])])
+def test_at_real_size_usage_may_grow_but_no_sample_may_exceed_a_formula(memory: int, disk: int, reasons: list[str]) -> None:
+    plan, *records = run(30, memory=lambda minute: minute, disk=lambda minute: minute)
+    plan.cache_bytes_max = 1 << 28
+    samples = [each for each in records if isinstance(each, Sample)]
+    for each in samples:
+        each.stored = Stored(1 << 30, int(each.at_s) << 20, 5)
+    samples[0].processes["n1"].peak_bytes = memory_bytes_max(1 << 28) + memory
+    samples[0].disk_bytes["n2"] = disk_bytes_max(state_bytes=1 << 30, history_bytes=10 << 20, file_bytes=5) + disk
+    verdict = judge([plan, *records])
+    assert [reason.partition(" (")[0] for reason in verdict.reasons] == reasons
+    assert verdict.outcome == ("failed" if reasons else "passed")
+
+
+def test_the_library_is_ten_times_the_cache() -> None:
+    sizes = [layout.pages * layout.page_bytes for shelf in shelves(256 << 20) for layout in shelf]
+    assert 10 <= sum(sizes) / (256 << 20) < 10.1
+    assert (min(sizes), round(max(sizes) / 2**20)) == (1000, 8)
+
+
+def test_a_lost_or_changed_page_is_detected() -> None:
+    layout = Layout("a", 1, 8)
+    check_book(layout, {"pages": {"0": {"revision": 6, "text": layout.text(0, 6)}}}, [5])
+    for pages in ({}, {"0": {"revision": 4, "text": layout.text(0, 4)}}, {"0": {"revision": 5, "text": layout.text(0, 4)}}):
+        with pytest.raises(NotReached):
+            check_book(layout, {"pages": pages}, [5])
 
 
 def test_the_command_judges_saved_samples(tmp_path: Path) -> None:
