@@ -237,6 +237,17 @@ class HistoryStore:
             batch.delete(_HISTORY, key)
         return len(pairs)
 
+    def delete_corrupt(self, batch: Batch, document: DocumentId, limit_bytes: int) -> bool:
+        """Delete the corrupt rows in the first `limit_bytes` of a document's history. Returns whether there were any."""
+        prefix, found = keys.history_document(self._shard, document), False
+        for key, value in scan_bytes(self._engine, _HISTORY, prefix, keys.after_prefix(prefix), limit_bytes):
+            try:
+                keys.unseal(_HISTORY, key, value)
+            except StorageDamaged:
+                batch.delete(_HISTORY, key)
+                found = True
+        return found
+
     def delete(self, batch: Batch, document: DocumentId) -> None:
         """Delete a document's whole history."""
         prefix = keys.history_document(self._shard, document)

@@ -315,6 +315,27 @@ def test_history_that_cannot_be_handed_over_comes_from_another_replica() -> None
     assert [set(histories(node).values()) for node in world.nodes.values()] == [{1}, {1}, {1}]
 
 
+@pytest.mark.parametrize("corrupt", [0, 1, 2])
+def test_one_corrupt_row_does_not_cost_the_rest_of_a_history(corrupt: int) -> None:
+    world, client = started()
+    for _ in range(2):
+        client.result(Kind.SEND, LEAVES, "add", {"amount": 1})
+    world.run(200)
+    document = DocumentId("tally", LEAVES)
+
+    def rows(node: SimulatedNode, shard: ShardId) -> list[bytes]:
+        prefix = keys.history_document(shard, document)
+        return [key[len(prefix) :] for key, _ in node.engine.scan(Family.HISTORY, prefix, keys.after_prefix(prefix))]
+
+    intact = rows(world.leader_of(PARENT), PARENT)
+    lost = keys.history_document(PARENT, document) + intact.pop(corrupt)
+    for node in world.nodes.values():  # so that no peer can make up for a wrong deletion
+        node.engine.corrupt(Family.HISTORY, lost, b"rotten")
+    world.tell_system("split", {"shard": PARENT, "at": AT})
+    world.run_until(lambda: not any(rows(node, PARENT) for node in world.nodes.values()))
+    assert [rows(node, CHILD) for node in world.nodes.values()] == [intact] * 3
+
+
 @pytest.mark.parametrize("when", ["it copies", "it erases"])
 def test_damage_that_a_split_finds_in_an_idle_shard_is_repaired(when: str) -> None:
     """After a copy, nothing looked at the replica until a client came. So it went on leading, and the split stood still."""
