@@ -7,6 +7,7 @@
 | `router/` | a stateless node that only serves clients |
 | `loop.py` | drives the node core, and performs its writes, syncs (group commit), sends and deliveries |
 | `garbage.py` | schedules garbage collections between turns |
+| `allocator.py` | returns freed memory to the operating system |
 | `code_analysis.py` | does most of the compilation of document code in a thread |
 | `native_code.py` | compiles WebAssembly modules in a child process, and caches the result |
 | `stall_heartbeats.py` | sends heartbeats while a long step blocks the event loop |

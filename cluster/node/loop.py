@@ -314,7 +314,7 @@ class NodeLoop:
             self._on_metadata()
         if core.fenced:
             raise IdentityFenced(core.fenced)
-        self._collector.after_turn()
+        self._collector.after_turn(now_ms)
         if core.liveness.full_round_ms != round_before_ms:
             self._on_heartbeats()
         for begin in self.on_turn:

@@ -44,7 +44,7 @@ class ResourceUsage:
 def measure(data_dir: str, reserved_bytes: int = 0) -> ResourceUsage:
     """Measure the current usage, in about 0.2 ms. reserved_bytes: the size of the disk reserve, which counts as free."""
     disk = _known(lambda: shutil.disk_usage(data_dir))
-    memory = _known(lambda: psutil.Process().memory_info().rss)
+    memory = resident_bytes()
     free = _known(lambda: min(psutil.virtual_memory().available, _left_in_container()))
     return ResourceUsage(
         disk_permille=None if disk is None else min(1000, 1000 * disk.used // max(1, disk.total)),
@@ -52,6 +52,11 @@ def measure(data_dir: str, reserved_bytes: int = 0) -> ResourceUsage:
         memory_mib=None if memory is None else _mebibytes(memory),
         memory_free_mib=None if free is None else _mebibytes(int(free)),
     )
+
+
+def resident_bytes() -> int | None:
+    """Return the resident memory of this process."""
+    return _known(lambda: psutil.Process().memory_info().rss)
 
 
 def _mebibytes(count: int) -> int:
