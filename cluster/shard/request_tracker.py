@@ -595,10 +595,9 @@ class RequestTracker:
                     turn.reply(stream, Reply(operation, 0, 0, b"", failure))
             self._refuse_waiting(refusal, now_ms, turn)
             return
-        for index, (_, origins, commands) in enumerate(entries, ticket.first):
-            self._note_proposed(
-                Proposed(LogIndex(index), ticket.term, origins, commands, grant if index == ticket.last else None)
-            )
+        for index, (payload, origins, commands) in enumerate(entries, ticket.first):
+            returned = grant if index == ticket.last else None
+            self._note_proposed(Proposed(LogIndex(index), ticket.term, origins, commands, returned, len(payload)))
         if shelving:
             self._moved_at = ticket.last
         if self._admission is not None:

@@ -53,6 +53,8 @@ WAIT_MS_MAX: Final = 2_000.0
 """Commands that would wait longer are rejected. Clients time out after a few seconds, so a longer queue is wasted work."""
 COMMANDS_MAX: Final = 65_536
 """The maximum number of queued commands from clients, however cheap they are."""
+PAYLOADS_BYTES_MAX: Final = 32 * 1024 * 1024
+"""The maximum total size of their payloads."""
 COMMANDS_KEPT: Final = 4
 """This many commands may always be queued, however expensive they are: they mostly wait for each other."""
 PATIENCE_MS: Final = 250.0
@@ -84,6 +86,7 @@ PACE_MAX: Final = 10.0
 Arrived = list[tuple[StreamKey, list[Operation]]]
 
 _payer = attrgetter("space", "principal")
+_payload = attrgetter("payload")
 _CLUSTER: Final = f"@{MOOT_AUTHORITY}"
 
 
@@ -187,6 +190,7 @@ class Admission:
         "_last_number",
         "_look_ms",
         "_overtook",
+        "_payloads_bytes",
         "_queue",
         "_scheduler",
         "_shard",
@@ -202,7 +206,7 @@ class Admission:
         self._scheduler = scheduler
         self._shard = shard
         self._queue: FairQueue[_Commands | _Jobs] = FairQueue(scheduler, Claimant(shard, reads=False))
-        self.commands = 0
+        self.commands = self._payloads_bytes = 0
         self._waiting_flows = 0
         """The number of flows that hold a principal's commands for one document."""
         self._throttled: dict[HandlerCost, None] = {}
@@ -264,7 +268,7 @@ class Admission:
                 batch = list(group)
                 flow = self._commands_of(space, principal, None, now_ms)
                 flow.batches.append((self._last_number, stream, batch))
-                self._count(flow, len(batch))
+                self._count(flow, batch, 1)
 
     def put_back(self, left: Arrived, now_ms: float, jobs: list[Job] = NO_ITEMS) -> None:
         """Requeue commands that did not fit into the last step, ahead of the other commands of their payers."""
@@ -313,7 +317,7 @@ class Admission:
             self._remove(flow)
         for cost in list(self._throttled):
             self._unthrottle(cost)
-        self._due, self.commands = None, 0
+        self._due, self.commands, self._payloads_bytes = None, 0, 0
         batches = sorted([batch for flow in flows if isinstance(flow, _Commands) for batch in flow.batches], key=lambda b: b[0])
         jobs = [job for flow in flows if isinstance(flow, _Jobs) for job in flow.jobs]
         return Taken(jobs, [(stream, operations) for _, stream, operations in batches])
@@ -346,9 +350,12 @@ class Admission:
         self._first_number -= 1
         flow.batches.appendleft((self._first_number, stream, batch))
         flow.counted += len(batch)
-        self._count(flow, len(batch))
+        self._count(flow, batch, 1)
 
-    def _count(self, flow: _Commands, more: int) -> None:
+    def _count(self, flow: _Commands, operations: list[Operation], sign: int) -> None:
+        """Record that operations have joined a flow (sign 1) or left it (sign -1)."""
+        more = sign * len(operations)
+        self._payloads_bytes += sign * sum(map(len, map(_payload, operations)))
         flow.commands += more
         self.commands += more
         if not flow.commands:
@@ -443,7 +450,7 @@ class Admission:
         if len(operations) > count:
             flow.batches.appendleft((number, stream, operations[count:]))
             operations = operations[:count]
-        dequeued, counted = len(operations), min(flow.counted, len(operations))
+        dequeued, counted = operations, min(flow.counted, len(operations))
         flow.counted -= counted
         if self._waiting_flows and flow.key is None:
             operations = [each for each in operations if not self._joins_waiting(number, stream, each)]
@@ -452,14 +459,14 @@ class Admission:
         self._taken_ms += each_ms * len(operations)
         if len(operations) > counted:
             self._queue.precharge(flow, now_ms, each_ms * (len(operations) - counted))
-        self._count(flow, -dequeued)
+        self._count(flow, dequeued, -1)
 
     def _joins_waiting(self, number: int, stream: StreamKey, operation: Operation) -> bool:
         """Move a command behind its principal's earlier commands for the same document, if there are any."""
         flow = self._queue.find(operation.space, (operation.principal, operation.key))
         if isinstance(flow, _Commands):
             flow.batches.append((number, stream, [operation]))
-            self._count(flow, 1)
+            self._count(flow, [operation], 1)
         return flow is not None
 
     def proposed(self, last: LogIndex) -> None:
@@ -498,12 +505,16 @@ class Admission:
         """The elapsed time per millisecond of applied work. The node also does other work, and may wait for its disk."""
         return max(1.0, self._wall_ms / self._took_ms) if self._took_ms else 1.0
 
+    @property
+    def _overflows(self) -> bool:
+        return self.commands > COMMANDS_MAX or self._payloads_bytes > PAYLOADS_BYTES_MAX
+
     def refuse(self, now_ms: float) -> list[Refused]:
         """Remove and return the commands that would wait too long.
 
         Each step drops the newest command of the principal with the longest queue, in the space with the longest queue.
         """
-        if now_ms < self._look_ms and self.commands <= COMMANDS_MAX:
+        if now_ms < self._look_ms and not self._overflows:
             return NO_ITEMS
         self._look_ms = now_ms + LOOK_MS
         pace, room_ms, spaces = self._pace, 0.0, []
@@ -522,7 +533,7 @@ class Admission:
         patient = patient or self._crowded_entries < PATIENCE_ENTRIES
         heapq.heapify(spaces)
         cut: list[tuple[StreamKey, Operation, float]] = []
-        while spaces and (self.commands > COMMANDS_MAX or (room_ms < 0 and not patient and self.commands > COMMANDS_KEPT)):
+        while spaces and (self._overflows or (room_ms < 0 and not patient and self.commands > COMMANDS_KEPT)):
             length, place, waiting = spaces[0]
             if not waiting:
                 heapq.heappop(spaces)
@@ -532,7 +543,7 @@ class Admission:
             cut.append((stream, operations.pop(), who.each_ms))
             if not operations:
                 who.batches.pop()
-            self._count(who, -1)
+            self._count(who, [cut[-1][1]], -1)
             room_ms += who.each_ms
             heapq.heapreplace(spaces, (length + who.each_ms, place, waiting))
             if who.commands:

@@ -23,6 +23,8 @@ COMMANDS_WAITING_MAX = 65_536
 """The maximum number of proposed but unapplied commands, beyond which new ones are rejected. Raft bounds the uncommitted
 entries; this bounds the backlog of a slow or stalled apply.
 """
+BYTES_WAITING_MAX = 64 * 1024 * 1024
+"""The same bound on the size of their entries."""
 
 
 class Proposed(Struct):
@@ -36,6 +38,7 @@ class Proposed(Struct):
     origins: list[Origin]
     commands: list[LogCommand]
     grant: Grant | None = None
+    size_bytes: int = 0
 
 
 class InflightProposals:
@@ -45,11 +48,11 @@ class InflightProposals:
     short even under full load.
     """
 
-    __slots__ = ("_commands", "_waiting", "admission", "has_split", "permits")
+    __slots__ = ("_bytes", "_commands", "_waiting", "admission", "has_split", "permits")
 
     def __init__(self) -> None:
         self._waiting: list[Proposed] = NO_ITEMS
-        self._commands = 0
+        self._commands = self._bytes = 0
         self.admission: Admission | None = None
         """The queue of commands that are not yet proposed.
 
@@ -61,7 +64,7 @@ class InflightProposals:
 
     @property
     def full(self) -> bool:
-        return self._commands >= COMMANDS_WAITING_MAX
+        return self._commands >= COMMANDS_WAITING_MAX or self._bytes >= BYTES_WAITING_MAX
 
     def add(self, proposed: Proposed) -> None:
         if not self._waiting:
@@ -70,6 +73,7 @@ class InflightProposals:
         self.has_split = not proposed.commands
         self._waiting.append(proposed)
         self._commands += len(proposed.commands)
+        self._bytes += proposed.size_bytes
 
     def at(self, index: LogIndex) -> Proposed | None:
         """Return the oldest proposal if its log index is `index`."""
@@ -90,6 +94,7 @@ class InflightProposals:
         self._return_permits(proposed, applied=True)
         self.has_split = self.has_split and bool(self._waiting)
         self._commands -= len(proposed.commands)
+        self._bytes -= proposed.size_bytes
 
     def lose(self, turn: ReadyBuilder) -> None:
         """Reply to all waiting clients that the outcome is unknown, because a proposed entry may still be committed."""
@@ -100,7 +105,7 @@ class InflightProposals:
             for stream, operation in proposed.origins:
                 turn.reply(stream, Reply(operation, 0, 0, b"", failure))
         self._waiting.clear()
-        self._commands = 0
+        self._commands = self._bytes = 0
         self.has_split = False
 
 

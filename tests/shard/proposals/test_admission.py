@@ -6,11 +6,21 @@ from collections import Counter
 
 import pytest
 
-from cluster.ids import LogIndex, NodeId, ShardId
+from cluster.ids import LogIndex, NodeId, ShardId, Term
 from cluster.session.client_events import OVERLOADED_MS
 from cluster.session.operations import Kind, Operation
 from cluster.shard.model.fair_shares import KNOWN_MIN
-from cluster.shard.proposals.admission import COMMANDS_MAX, PATIENCE_MS, RETRY_MS_MAX, SLICE_MS, WAIT_MS_MAX, Admission, Refused
+from cluster.shard.proposals.admission import (
+    COMMANDS_MAX,
+    PATIENCE_MS,
+    PAYLOADS_BYTES_MAX,
+    RETRY_MS_MAX,
+    SLICE_MS,
+    WAIT_MS_MAX,
+    Admission,
+    Refused,
+)
+from cluster.shard.proposals.in_flight import BYTES_WAITING_MAX, InflightProposals, Proposed
 from cluster.shard.scheduling.scheduler import Scheduler
 
 ROUND_MS = 5.0
@@ -325,6 +335,24 @@ def test_the_number_of_commands_is_bounded_too():
     refused = leader.admission.refuse(leader.now_ms)
     assert [one.operation.id for one in refused] == list(range(COMMANDS_MAX, COMMANDS_MAX + 10))
     assert leader.admission.commands == COMMANDS_MAX
+
+
+def test_the_size_of_the_payloads_is_bounded_too():
+    leader, payload = Leader(), bytes(PAYLOADS_BYTES_MAX // 8)
+    for _ in range(2):  # applied commands make room again
+        operations = [Operation(number, Kind.SEND.value, "chat", "lobby", "ann@acme", "say", payload) for number in range(10)]
+        leader.admission.add([((NodeId("n1"), 1), operations)], leader.now_ms)
+        assert [one.operation.id for one in leader.admission.refuse(leader.now_ms)] == [8, 9]
+        leader.finish()
+
+
+def test_the_size_of_unapplied_proposals_is_bounded():
+    proposals, entry = InflightProposals(), Proposed(LogIndex(1), Term(1), [], [None], size_bytes=BYTES_WAITING_MAX // 2)
+    full = []
+    for change in (proposals.add, proposals.add, proposals.applied):
+        change(entry)
+        full.append(proposals.full)
+    assert full == [False, True, False]
 
 
 def test_everything_that_waits_is_given_back_in_order():
