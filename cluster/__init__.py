@@ -51,6 +51,7 @@ pyproject.toml).
     logs.py           structured logging, as text or JSON
     errors.py         the error hierarchy
     command_errors.py the exit codes and expected failures of `moot` commands
+    sized_cache.py    an LRU cache that is bounded in bytes
     rewording.py      clearer wording for error messages that are part of replicated answers
     config.py         node configuration
     environment.py    the environment variables of Kubernetes and OpenTelemetry

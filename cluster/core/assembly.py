@@ -44,6 +44,7 @@ from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.uploads import Uploads
 from cluster.shard.model.usage import Usage
+from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.proposals.batcher import BatcherDependencies
 from cluster.shard.proposals.uploaded_files import UploadedFiles
 from cluster.shard.reads.connections import GRACE_MS
@@ -170,7 +171,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
     decided = metadata.current.shard_map
     first_map = _first_map(around, decided)
     held = node_metadata.held(around.engine, around.node, first_map)
-    holding = [one for one in held.values() if one.replica]
+    cache_budget = CacheBudget(around.cache_bytes_max)
     dependencies = Dependencies(
         node=around.node,
         engine=around.engine,
@@ -188,7 +189,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         random=around.random,
         raft=around.raft,
         on_failure=around.on_failure,
-        cache_bytes_max=around.cache_bytes_max // max(1, len(holding)),
+        cache_budget=cache_budget,
         checkpoints=around.checkpoints,
         compaction=around.compaction,
         commands_max=around.commands_max,
@@ -230,6 +231,7 @@ def open_core(around: CoreDependencies) -> NodeCore:
         scheduler=scheduler,
         traces=traces,
         chains=chains,
+        cache_budget=cache_budget,
         liveness=liveness,
         shared_groups=shared_groups,
         replicas=_opened(held, open_held, around.engine, now_ms),

@@ -65,6 +65,7 @@ from cluster.core.replicas.aborts import Aborts
 from cluster.core.replicas.archived_replicas import ArchivedReplicas
 from cluster.core.replicas.aside import CopiesAside, CopyShard
 from cluster.core.replicas.custody import Custody
+from cluster.core.replicas.eviction import Evictor
 from cluster.core.replicas.failures import ReplicaFailures
 from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.held import HeldReplicas
@@ -105,6 +106,7 @@ from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.uploads import Uploads
 from cluster.shard.model.usage import Usage
+from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.replica import ShardReplica
 from cluster.shard.salvage import ReadSalvage
 from cluster.shard.scheduling.scheduler import Scheduler
@@ -143,6 +145,7 @@ class NodeCore:
         scheduler: Scheduler,
         traces: Traces,
         chains: MessageChains,
+        cache_budget: CacheBudget,
         liveness: NodeLiveness,
         shared_groups: Counter[NodeId],
         replicas: dict[ShardId, ShardReplica],
@@ -183,6 +186,7 @@ class NodeCore:
         self.work = work
         self.traces = traces
         self.chains = chains
+        self.cache_budget = cache_budget
         self.scheduler = scheduler
         self.liveness = liveness
         self.pacer = Pacer(peers, shared_groups, config.heartbeat_ms, config.election_timeout_ms)
@@ -342,6 +346,7 @@ class NodeCore:
             LogRetention(context, config.log_kept_ms, lambda: self.short_of_room, now_ms),
             self.purger,
             self.placement,
+            Evictor(context, cache_budget),
             now_ms,
         )
         self._log_budget = LogBudget(context, compaction)
@@ -681,7 +686,7 @@ class NodeCore:
         if self.files.has_news:
             self.files.has_news = False
             self._schedule.parts_called = True
-        if self._log_budget.is_due:
+        if self._log_budget.is_due or self.cache_budget.used_bytes > self.cache_budget.overrun_bytes:
             self._schedule.parts_called = True
         if self._turn.round_needed:
             self._heartbeats.due_ms = now_ms

@@ -849,6 +849,10 @@ class Instance(Protocol):
         """Return the approximate size of `dump()`. Must be cheap, because it is called after every command."""
         ...
 
+    def memory_bytes(self) -> int:
+        """Return the approximate memory of the state and of cached views. It differs between replicas."""
+        ...
+
     def admits(self, who: Principal, channel: str = "") -> bool:
         """Whether a principal passes the gate. A gate that fails denies access.
 

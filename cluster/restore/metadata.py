@@ -33,6 +33,7 @@ from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
+from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import SYSTEM_CODE, SystemInstance, SystemProgram
@@ -129,7 +130,7 @@ def replay_metadata(archive: Archive, past: RestoreSource) -> SystemDocument:
     programs, usage = ProgramCache(bundles, loader, {SYSTEM_CODE: SystemProgram(loader, bundles)}), Usage()
     metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations)
     shared = ApplierDependencies(metadata, programs, usage, RecentWork(), Scheduler(), Traces(NodeId("")), _Unmarked(), b"", {})
-    cache = DocumentCache(records, programs, Files(engine), 0, bytes_max=MEMORY_BYTES, checkpoints=True)
+    cache = DocumentCache(records, programs, Files(engine), 0, budget=CacheBudget(MEMORY_BYTES), checkpoints=True)
     cache.lineage = past.lineage.until(past.point)
     history = HistoryStore(engine, SYSTEM_SHARD)
     applier = Applier(SYSTEM_SHARD, cache, history, shared, lambda failure: None, AppliedDigest(past.point))

@@ -26,6 +26,7 @@ from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.model.files import Files, Upload
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
+from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.old_history import OldHistory
 from cluster.shard.persistence.snapshot import StoredShard
@@ -50,7 +51,7 @@ if TYPE_CHECKING:
 class Dependencies:
     """The services and settings that all replicas of a node share.
 
-    cache_bytes_max: the size of each shard's document cache.
+    cache_budget: the memory limit of the document caches.
     checkpoints: if False, no checkpoints are written, so a restart replays the whole log. Benchmarks use this.
     commands_max: the maximum number of commands in one log entry.
     crowds: the limits for watch groups, which serve many viewers together.
@@ -69,7 +70,7 @@ class Dependencies:
     random: random.Random
     raft: RaftConfig
     on_failure: Callable[[HandlerFailure], None]
-    cache_bytes_max: int
+    cache_budget: CacheBudget
     checkpoints: bool = True
     compaction: CompactionConfig = field(default_factory=CompactionConfig)
     commands_max: int = COMMANDS_MAX
@@ -144,7 +145,7 @@ def open_replica(
         around.programs,
         around.files,
         records.generation,
-        bytes_max=around.cache_bytes_max,
+        budget=around.cache_budget,
         checkpoints=around.checkpoints,
         interval=(shard.start, shard.end),
     )

@@ -656,7 +656,7 @@ class ShardReplica:
     # -- housekeeping ------------------------------------------------------------------------------------------------
 
     def housekeep(self, now_ms: float, turn: ReadyBuilder, expired: Callable[[], bool]) -> bool:
-        """Checkpoint and evict documents. Return False if `expired()` ended the pass, which then continues in the next turn.
+        """Checkpoint and measure documents. Return False if `expired()` ended the pass, which then continues in the next turn.
 
         This is called about once per second while any document is unsaved or in memory.
         """

@@ -49,7 +49,7 @@ async def test_code_of_an_earlier_release_is_restored_without_a_deployment(tmp_p
             batch = Batch()
             batch.delete(Family.BUNDLES, code)
             programs._bundles._engine.write(batch)
-            programs._programs.pop(code, None)
+            programs._programs.discard(code)
             with pytest.raises(CodeMissing):
                 programs.get(code)
         found = await reported()

@@ -127,6 +127,8 @@ class TallyInstance(Instance):
     def size_bytes(self) -> int:
         return 9 * len(self.numbers)
 
+    memory_bytes = size_bytes
+
     def admits(self, who: Principal, channel: str = "") -> bool:
         return who.authority != "outside"
 

@@ -38,6 +38,7 @@ from cluster.shard.model.program_cache import ProgramCache
 from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.usage import Usage
+from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.scheduling.scheduler import Scheduler
 from cluster.shard.system.program import SYSTEM_CODE, bundle_hash
@@ -68,7 +69,9 @@ class Shard:
         metadata = MetadataCache(SYSTEM_CODE, usage, programs.compilations)
         metadata.absorb(ClusterMetadata(1, None, (Space("counter", CODE_HASH, 1, "operator@moot", 0),)))
         records = RecordStore(engine, shard)
-        self._cache = DocumentCache(records, programs, Files(engine), records.generation, bytes_max=1 << 30, checkpoints=True)
+        self._cache = DocumentCache(
+            records, programs, Files(engine), records.generation, budget=CacheBudget(1 << 30), checkpoints=True
+        )
         history = HistoryStore(engine, shard)
         shared = ApplierDependencies(
             metadata, programs, usage, RecentWork(), Scheduler(), Traces(NodeId("n1")), marker, b"", {}

@@ -30,6 +30,7 @@ from cluster.shard.model.recent_work import RecentWork
 from cluster.shard.model.traces import Traces
 from cluster.shard.model.uploads import Uploads
 from cluster.shard.model.usage import Usage
+from cluster.shard.persistence.budget import CacheBudget
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.proposals.batcher import Batcher, BatcherDependencies
 from cluster.shard.proposals.uploaded_files import UploadedFiles
@@ -88,7 +89,7 @@ class Parts:
         self.records = RecordStore(self.engine, SHARD)
         generation = self.records.generation
         self.cache = DocumentCache(
-            self.records, self.programs, self.files, generation, bytes_max=bytes_max, checkpoints=checkpoints
+            self.records, self.programs, self.files, generation, budget=CacheBudget(bytes_max), checkpoints=checkpoints
         )
         self.history = HistoryStore(self.engine, SHARD)
         self.failures: list[HandlerFailure] = []
@@ -180,6 +181,7 @@ class Parts:
     def housekeep(self, now_ms: float, pinned: set[tuple[str, str]] | None = None) -> None:
         batch = Batch()
         self.cache.housekeep(now_ms, LogIndex(self.index), batch, pinned or set(), LogIndex(0), lambda: False)
+        self.cache.evict(batch, pinned or set(), lambda: False)
         self.engine.write(batch)
 
     def live(self, key: str) -> LiveDocument:

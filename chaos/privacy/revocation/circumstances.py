@@ -106,9 +106,9 @@ def _evict(world: World, subjects: list[Simulation], *, restart: bool) -> None:
     core = world.staff.node.core
     replica = core.replicas[core.router.shard_of(*world.staff.document)]
     cache, batch = replica.cache, Batch()
-    bytes_max, cache._bytes_max = cache._bytes_max, 0
-    cache._evict(batch, replica.fanout.documents, lambda: False)
-    cache._bytes_max = bytes_max
+    bytes_max, cache.budget.bytes_max = cache.budget.bytes_max, 0
+    cache.evict(batch, replica.fanout.documents, lambda: False)
+    cache.budget.bytes_max = bytes_max
     assert not batch, "the documents already had checkpoints"
     assert all(cache.peek(*subject.document) is None for subject in subjects)
 

@@ -519,6 +519,7 @@ class Streams:
                 stream.out_replies.append(reply)
             return
         if reply.failure.reason in _RETRY_REASONS:
+            watch.overload = reply.failure.message if reply.failure.reason == Overloaded.reason else ""
             self._failover.add(number, watch, now_ms, reply.failure.retry_after_ms)
         elif reply.failure.reason == InvalidArguments.reason and watch.outdated_requests:
             watch.outdated_requests -= 1
@@ -579,7 +580,7 @@ class Streams:
                 continue
             try:
                 if not watch.answered and now_ms >= watch.answer_by_ms:
-                    self._end(number, watch, unserved(watch.shard), everywhere=True)
+                    self._end(number, watch, unserved(watch.shard, watch.overload), everywhere=True)
                 else:
                     self._resubscribe(number, watch, now_ms)
             except Exception as error:

@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from cluster.core.clients.watch_groups import WatchGroup
 
 
-def unserved(shard: ShardId) -> Failure:
-    """Return the failure for requests to a shard that has no reachable leader."""
-    return failure_of(Unavailable(f"shard {shard} has no reachable leader at the moment", retry_after_ms=50))
+def unserved(shard: ShardId, why: str = "") -> Failure:
+    """Return the failure for requests to a shard that has no reachable leader, or whose leader has said `why` it refuses."""
+    return failure_of(Unavailable(why or f"shard {shard} has no reachable leader at the moment", retry_after_ms=50))
 
 
 class ArgumentsChange(NamedTuple):
@@ -40,6 +40,7 @@ class Watch:
 
     node: the node that currently serves the watch, or None.
     answer_by_ms: the deadline for the first response, after which the watch fails.
+    overload: the leader's message, if its latest response was that it is overloaded.
     version: the version of the arguments in the last delivered delta. `operation` has the latest requested arguments.
     asked: every node to which the watch was ever sent. Any of them may start to serve it, because a delayed request can arrive
     after that node has become the leader again.
@@ -64,6 +65,7 @@ class Watch:
     version: int
     node: NodeId | None = None
     answered: bool = False
+    overload: str = ""
     retry_ms: float = 0.0
     opening: bool = False
     opened_at: tuple[int, int, int] = (0, -1, 0)

@@ -3,6 +3,7 @@
 lifecycle          creates a replica on invitation, and retires it after its removal
 held               the registry of this node's replicas and their durable records
 splits             executes the planned splits of this node's shards
+eviction           keeps the document caches within the node's memory budget
 housekeeping       periodic maintenance: snapshot transfers, divergence checks and cleanup
 peer_failures      reacts to lost messages, ended processes and missed heartbeats of peers
 lagging            detects followers that are behind and make no progress

@@ -12,6 +12,7 @@ from cluster.core.context import CoreContext
 from cluster.core.divergence.detector import DivergenceDetector
 from cluster.core.placement.agent import PlacementAgent
 from cluster.core.replicas.custody import Custody
+from cluster.core.replicas.eviction import Evictor
 from cluster.core.replicas.halts import Halts
 from cluster.core.replicas.lagging import LaggingReplicas
 from cluster.core.replicas.lifecycle import ReplicaLifecycle
@@ -46,6 +47,7 @@ class Housekeeping:
         log_retention: LogRetention,
         purger: Purger,
         placement: PlacementAgent,
+        evictor: Evictor,
         now_ms: float,
     ) -> None:
         self._context = context
@@ -60,13 +62,14 @@ class Housekeeping:
         self._log_retention = log_retention
         self._purger = purger
         self._placement = placement
+        self._evictor = evictor
         self._now_ms = now_ms
         self.due_ms = now_ms + EVERY_MS
 
     @property
     def busy(self) -> bool:
-        """Whether replicas remain in the current round."""
-        return bool(self._context.schedule.untidy)
+        """Whether replicas remain in the current round, or documents must be evicted."""
+        return bool(self._context.schedule.untidy) or self._evictor.busy
 
     @property
     def deadline_ms(self) -> float:
@@ -82,7 +85,8 @@ class Housekeeping:
         for replica in moved + self._divergences.tick(now_ms, context.turn, context.work_for):
             context.replica_changed(replica, now_ms)
         self._retired_history.tick(now_ms)
-        if now_ms >= self.due_ms:
+        is_round = now_ms >= self.due_ms
+        if is_round:
             self.due_ms = now_ms + EVERY_MS
             self._lifecycle.inquire(context.connected)
             self._narrowing.end_round()
@@ -94,6 +98,7 @@ class Housekeeping:
             context.schedule.begin_housekeeping()
         if context.schedule.untidy:
             self._tidy_up(now_ms)
+        self._evictor.tick(now_ms, is_round=is_round)  # last: an evicted document cannot be loaded until this turn's write
 
     def _tidy_up(self, now_ms: float) -> None:
         """Maintain the replicas that were active since the last round, for one time slice."""

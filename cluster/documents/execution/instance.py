@@ -11,6 +11,7 @@ than on the state.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -234,6 +235,13 @@ class DocumentInstance:
             declaration.events or declaration.presence or declaration.links or declaration.exports or declaration.routes.all
         )
         self._reads_run_code = self._evaluator.computed or self._gate is not None or bool(others)
+
+    def __del__(self) -> None:
+        """Break the document's reference cycles, however it leaves memory. Nothing inside it may refer back to this object."""
+        with suppress(AttributeError):  # the constructor may have failed
+            self._root.unlink()
+            if self.pending is not None:
+                self.pending.flows = None
 
     def restore(self, state: bytes) -> None:
         """Load a dump. Raises StorageDamaged. Called only by `Program.load`."""
@@ -938,6 +946,10 @@ class DocumentInstance:
     def size_bytes(self) -> int:
         """See runtime.Instance."""
         return self._root.size_bytes()
+
+    def memory_bytes(self) -> int:
+        """See runtime.Instance."""
+        return self._root.memory_bytes() + self._evaluator.memory_bytes
 
     @property
     def classes_vary(self) -> bool:

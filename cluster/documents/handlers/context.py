@@ -276,6 +276,7 @@ class Command(FlowCalls):
         "_asks",
         "_ids",
         "_made",
+        "_moot_continued",
         "_moot_document",
         "_moot_invocation",
         "_moot_refused",
@@ -284,6 +285,8 @@ class Command(FlowCalls):
         "index",
         "sender",
     )
+
+    _moot_continued: dict[str, Any]
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Command:
         # A handler that passes a sender has failed since release 0.2, and must fail again in a replay.

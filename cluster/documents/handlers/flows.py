@@ -199,7 +199,7 @@ class DocumentFlows:
     answers: the answers that the document has acknowledged but not yet passed to its flows. None before bundle format 4.
     """
 
-    __slots__ = ("_continued", "_declaration", "_document", "_pending", "_running", "answers")
+    __slots__ = ("_declaration", "_document", "_pending", "_running", "answers")
 
     def __init__(self, document: Document, declaration: Declaration, pending: PendingHandlers) -> None:
         self._document = document
@@ -207,8 +207,6 @@ class DocumentFlows:
         self._pending = pending
         self.answers = HeldAnswers(document, pending) if declaration.semantics >= 4 else None
         self._running: dict[str, Running] = {}
-        self._continued: tuple[Command | None, dict[str, Sharing]] = None, {}
-        """The latest command, and the shared objects of each flow that it resumed."""
 
     @property
     def _flows(self) -> Dict[str, Flow]:
@@ -509,9 +507,10 @@ class DocumentFlows:
         self._run(running, step.number, {})
 
     def _continued_by(self, ctx: Command) -> dict[str, Sharing]:
-        if self._continued[0] is not ctx:
-            self._continued = ctx, {}
-        return self._continued[1]
+        """Return the shared objects of each flow that this command has resumed."""
+        if not hasattr(ctx, "_moot_continued"):
+            ctx._moot_continued = {}
+        return ctx._moot_continued
 
     def _shared_variables(self, running: Running, flow: Flow, ended: Mapping[int, Mapping[str, Any]]) -> dict[str, Any]:
         """Restore a flow's variables, including the objects that its children returned. ended: the results of a `ctx.all`."""

@@ -29,6 +29,7 @@
     renewal.py          loads the old state as instances of the new classes, for upgrade hooks
     operator_patch.py   applies an operator's JSON Patch as tracked writes
     spellings.py        normalizes the alternative JSON encodings that clients send
+    footprint.py        estimates the memory that values take
     large_values.py     charges for hashing large or deeply nested keys
     quoting.py          bounds the cost of quoting an author's value in an error message
     errors.py           Refused, StaleEdit, and the errors that handlers can cause

@@ -14,13 +14,17 @@ import msgspec
 
 from cluster.documents.state.annotations import TableType, state_type
 from cluster.documents.state.fields import ABSENT, FieldOptions, Window
+from cluster.documents.state.footprint import overhead
 from cluster.documents.state.journal import ADD, REPLACE, Journal
-from cluster.documents.state.node import Node, set_lifetime, snapshot
+from cluster.documents.state.node import Node, set_lifetime, set_parent, snapshot
 from cluster.documents.state.places import charge_written, claim, place, release, taken
 from cluster.documents.state.tally import TALLY
 from cluster.documents.state.types import StateType, located
 
 __all__ = ["FieldOptions", "FieldSpec", "StateRoot", "field_spec"]
+
+UNMEASURED_BYTES = 64
+"""The overhead of a state up to this size is not worth measuring."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
@@ -82,7 +86,7 @@ class StateRoot(Node):
     journal: the document's journal, which also tracks the size of the state.
     """
 
-    __slots__ = ("_journal", "_specs", "_values")
+    __slots__ = ("_journal", "_moot_measured_size", "_moot_overhead", "_specs", "_values")
 
     _moot_is_root = True
 
@@ -102,6 +106,7 @@ class StateRoot(Node):
 
     def _replace_all(self, values: dict[str, Any]) -> None:
         self._values = values
+        self._moot_measured_size = self._moot_overhead = 0
         for name, value in values.items():
             place(value, self, name)
         self._journal.size = sum(len(name) + self._specs[name].type.size(value) for name, value in values.items())
@@ -195,6 +200,23 @@ class StateRoot(Node):
     def size_bytes(self) -> int:
         """Return the approximate size of `dump()`. It is updated on every write and depends only on the state."""
         return self._journal.size
+
+    def memory_bytes(self) -> int:
+        """Return the approximate memory of the values. They are measured again once their size has changed by an eighth."""
+        size = self._journal.size
+        if abs(size - self._moot_measured_size) > UNMEASURED_BYTES + self._moot_measured_size // 8:
+            self._moot_measured_size, self._moot_overhead = size, sum(map(overhead, self._values.values()))
+        return size + self._moot_overhead
+
+    def unlink(self) -> None:
+        """Break the reference cycles of a state that is no longer used, so that reference counting frees it."""
+        self._journal.end_handles()
+        parents: list[Node] = [self]
+        for parent in parents:
+            for _, child in parent._moot_parts():
+                if child._parent is parent:  # an upgrade moves values to the new state
+                    set_parent(child, None)
+                    parents.append(child)
 
     def to_json(self, name: str) -> Any:
         """Return the JSON form of a field that is set."""

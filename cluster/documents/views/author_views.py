@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from cluster.documents import canonical_json
 from cluster.documents.sandbox.costs import charge_traversal
 from cluster.documents.state import diff
+from cluster.documents.state.footprint import overhead
 from cluster.documents.views.arguments import Arguments
 from cluster.documents.views.parts import ABSENT, Patch, Reads, members
 from cluster.documents.views.record_redaction import Policy, Redactor
@@ -80,6 +82,10 @@ class ViewPart:
     def present(self) -> bool:
         """See Part."""
         return self._value is not ABSENT
+
+    def memory_bytes(self) -> int:
+        """Return the approximate memory of the result."""
+        return len(canonical_json.encode(self._value)) + overhead(self._value) if self.present else 0
 
     def value(self, evaluator: Evaluator) -> Any:
         """See Part."""

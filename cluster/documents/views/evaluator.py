@@ -44,12 +44,16 @@ from cluster.empty import NO_ENTRIES
 from cluster.errors import TooLarge, shortened
 from cluster.ids import Principal
 from cluster.payloads import Redacted
+from cluster.sized_cache import SizedCache
 
 if TYPE_CHECKING:
     from cluster.documents.declaration.declaration import Declaration
 
 POLICY_RESULTS_MAX: Final = 65_536
 """The maximum number of cached gate and policy results per document."""
+POLICY_RESULT_BYTES: Final = 400
+SHARED_VIEWS_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The maximum memory of a document's cached shared views. The newest one is kept even if it is larger."""
 SHARED_VIEWS_MAX: Final = 256
 """The maximum number of cached shared views per document. Each set of arguments counts separately."""
 FAILURES_MAX: Final = 64
@@ -140,7 +144,7 @@ class Evaluator:
         self._files = files
         self._public = declaration.public
         self._sources = declaration.sources
-        self._shared: dict[tuple[str, bytes], ViewPart] = {}
+        self._shared: SizedCache[tuple[str, bytes], ViewPart] | None = None
         self._policy_results: dict[tuple[Policy, Principal], tuple[bool, Reads]] = {}
         self._policy_reads: dict[Policy, Reads] = {}
         """The fields that each gate or policy has read for any viewer, including for results that are no longer cached."""
@@ -171,6 +175,14 @@ class Evaluator:
         if self._viewers is None:
             self._viewers = Viewers()
         return self._viewers
+
+    @property
+    def memory_bytes(self) -> int:
+        """The approximate memory of the cached results."""
+        size = POLICY_RESULT_BYTES * len(self._policy_results)
+        if self._shared is not None:
+            size += self._shared.size_bytes
+        return size if self._viewers is None else size + self._viewers.memory_bytes
 
     @property
     def gate(self) -> Policy:
@@ -207,7 +219,7 @@ class Evaluator:
         shared = self._shared
         if shared:
             for name in [name for name, part in shared.items() if not part.reads.isdisjoint(fields)]:
-                del shared[name]
+                shared.discard(name)
         remembered = self._remembered
         if remembered:
             for what in [what for what, (_, reads) in remembered.items() if not reads.isdisjoint(fields)]:
@@ -345,15 +357,15 @@ class Evaluator:
         """Return the result of a viewer-independent view function, computed once per set of arguments."""
         given = arguments.of(source.name)
         key = (source.name, canonical_json.encode(given) if given else b"")
+        if self._shared is None:
+            self._shared = SizedCache(SHARED_VIEWS_BYTES_MAX, SHARED_VIEWS_MAX)
         part = self._shared.get(key)
         if part is None:
             aborts = self.aborts
             part = make()
             if self.aborts != aborts:
                 return part
-            if len(self._shared) >= SHARED_VIEWS_MAX:
-                del self._shared[next(iter(self._shared))]
-            self._shared[key] = part
+            self._shared.put(key, part, len(key[1]) + part.memory_bytes())
         return part
 
     # Running document code

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 Rows = dict[Any, Any]
 CHANGES_MAX: Final = 1_024
 """The number of recent changes to retain. For a viewer who is further behind, the policy is evaluated for every row."""
+CHANGES_BYTES_MAX: Final = 4 * 1024 * 1024
+SEEN_ROW_BYTES: Final = 50
 SEEN_ROWS_MAX: Final = 1_000_000
 """The maximum total number of rows cached for viewers without a watch."""
 VIEWER_ROWS: Final = 100
@@ -206,22 +208,33 @@ class Viewers:
     It is created lazily, because most documents never need it.
     """
 
-    __slots__ = ("_changes", "_counted", "_last", "_seen")
+    __slots__ = ("_changes", "_changes_bytes", "_counted", "_last", "_seen")
 
     def __init__(self) -> None:
-        self._changes: deque[Changes] = deque(maxlen=CHANGES_MAX)
+        self._changes: deque[Changes] = deque()
+        self._changes_bytes = 0
         self._seen: WeakValueDictionary[tuple[str, Principal], SeenRows] = WeakValueDictionary()
         self._last: OrderedDict[tuple[str, Principal], SeenRows] = OrderedDict()
         """An LRU cache for viewers who may read again, most recent last. Watches hold their own references."""
         self._counted = 0
         """The total size of the entries in `_last`, in rows."""
 
+    @property
+    def memory_bytes(self) -> int:
+        """The approximate memory of the cache."""
+        return SEEN_ROW_BYTES * self._counted + self._changes_bytes
+
     def add(self, changes: Changes) -> None:
         """Record a state change."""
-        if self._seen:
-            self._changes.append(changes)
-        else:
-            self._changes.clear()
+        kept = self._changes
+        if not self._seen:
+            kept.clear()
+            self._changes_bytes = 0
+            return
+        kept.append(changes)
+        self._changes_bytes += changes.size
+        while len(kept) > CHANGES_MAX or (self._changes_bytes > CHANGES_BYTES_MAX and len(kept) > 1):
+            self._changes_bytes -= kept.popleft().size
 
     def newest(self, count: int) -> list[Changes] | None:
         """Return the last `count` changes, or None if they are no longer retained."""

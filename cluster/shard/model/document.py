@@ -526,7 +526,7 @@ class LiveDocument:
 
     def size_bytes(self) -> int:
         """Return the approximate size in memory, including the state and the changes that are kept for viewers."""
-        state = self.instance.size_bytes() if self.instance is not None else 0
+        state = self.instance.memory_bytes() if self.instance is not None else 0
         heard = self.heard.size_bytes if self.heard is not None else 0
         return DOCUMENT_MEMORY_BYTES + self.sessions.memory_bytes + state + heard + self.parting_bytes + self.ring_bytes
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Protocol
 
@@ -10,11 +9,14 @@ from cluster.documents.runaways import unguarded
 from cluster.documents.runtime import Loader, Program
 from cluster.errors import ApplyHalted, CodeMissing, InvalidBundle, StorageDamaged
 from cluster.shard.model.compilations import Compilations
+from cluster.sized_cache import SizedCache
 from cluster.storage.bundles import note_named
 from cluster.storage.engine import Batch
 
 PROGRAMS_MAX = 256
 """The number of compiled programs to keep in memory. The least recently used is evicted, and recompiled on demand."""
+BUNDLES_BYTES_MAX = 128 * 1024 * 1024
+"""The limit on the total size of their bundles, whose static files and modules they keep in memory."""
 
 
 class Bundles(Protocol):
@@ -34,7 +36,7 @@ class ProgramCache:
         self._bundles = bundles
         self._loader = loader
         self._builtin = builtin
-        self._programs: OrderedDict[bytes, Program] = OrderedDict()
+        self._programs: SizedCache[bytes, Program] = SizedCache(BUNDLES_BYTES_MAX, PROGRAMS_MAX)
         self.compilations = Compilations()
         """Which nodes have compiled which code."""
         self.missing: set[bytes] = set()
@@ -65,7 +67,6 @@ class ProgramCache:
             return program
         program = self._programs.get(code_hash)
         if program is not None:
-            self._programs.move_to_end(code_hash)
             return program
         try:
             bundle = self._bundles.get(code_hash)
@@ -80,11 +81,10 @@ class ProgramCache:
         except InvalidBundle as error:
             # An earlier release accepted the deployment, so the client is not at fault.
             raise ApplyHalted(f"this release cannot run the bundle {code_hash.hex()[:12]}: {error.message}") from error
-        self._programs[code_hash] = program
+        self._programs.add(code_hash, program, len(bundle))
         self.missing.discard(code_hash)
         return program
 
     def drop_unused(self) -> None:
         """Evict excess programs. Call this only between turns, because an entry's programs must stay until it is applied."""
-        while len(self._programs) > PROGRAMS_MAX:
-            self._programs.popitem(last=False)
+        self._programs.trim()

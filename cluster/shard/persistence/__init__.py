@@ -1,6 +1,7 @@
 """Moves documents between memory and disk.
 
 cache           the documents in memory, and when their checkpoints are written
+budget          the memory limit that all caches of a node share
 pending_work    scans incrementally for documents with pending work
 snapshot        a replica's stored state as a whole: sending, receiving and installing snapshots
 old_history     truncates histories so that the remainder can still be replayed

@@ -350,6 +350,8 @@ class Reader:
                 shown = instance.view(who, instance.arguments(operation.arguments))
         finally:
             self._observer.report_read_failures(live, who)
+        if instance.reads_run_code:  # the document caches the results
+            self._cache.weigh(live)
         return Reply(operation.id, live.epoch, live.index, shown)
 
     def _page(self, operation: Operation) -> Reply:
@@ -404,6 +406,7 @@ class Reader:
         who = Principal.parse(operation.principal)
         assert live.instance is not None
         if live.instance.admits(who):
+            self._check_room_to_pin(live)
             self._prepare(live, who)
         given = (operation.arguments, operation.version, operation.presence.encode())
         doorkeeper = self.get_connections() if live.instance is not None and live.instance.connections is not None else None
@@ -423,6 +426,12 @@ class Reader:
         if doorkeeper is not None:
             doorkeeper.opened(live, stream, operation)
         return Reply(operation.id, live.epoch, live.index)
+
+    def _check_room_to_pin(self, live: LiveDocument) -> None:
+        """Raise Overloaded if a watch would pin another large document in a cache that watched documents fill."""
+        if live.weighed_bytes >= LARGE_BYTES and self._cache.budget.is_pinned_full and live.id not in self._fanout.documents:
+            message = "watched documents fill this node's cache: raise cache_bytes_max"
+            raise Overloaded(message, retry_after_ms=1_000, bound="cache_bytes_max")
 
     def _follow(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder, unanswered: Unanswered) -> Reply | None:
         """Subscribe a document to an export, whose source need not exist yet. Returns None if the source must be upgraded

@@ -540,6 +540,8 @@ class SystemInstance(Instance):
     def size_bytes(self) -> int:
         return 1024 + 128 * (len(self.metadata.spaces) + len(self.metadata.isolated) + len(self.metadata.nodes))
 
+    memory_bytes = size_bytes
+
     def admits(self, who: Principal, channel: str = "") -> bool:
         return who.authority == OPERATOR.authority
 

@@ -112,7 +112,7 @@ def test_eviction_writes_what_is_unsaved_drops_the_least_recent_and_spares_the_w
     assert {key: parts.live(key).record() for key in "abcdefgh"} == records
 
 
-def test_housekeeping_writes_and_drops_documents_in_slices_of_time() -> None:
+def test_eviction_writes_and_drops_documents_in_slices_of_time() -> None:
     """There can be thousands, and large ones."""
     parts = Parts(bytes_max=4 * DOCUMENT_MEMORY_BYTES)
     parts.apply(*[parts.create(key) for key in "abcdefgh"])
@@ -123,7 +123,7 @@ def test_housekeeping_writes_and_drops_documents_in_slices_of_time() -> None:
     complete = False
     while not complete:
         before, batch = set(parts.cache.unsaved), Batch()
-        complete = parts.cache.housekeep(2_000.0, LogIndex(parts.index), batch, set(), LogIndex(0), lambda: True)
+        complete = parts.cache.evict(batch, set(), lambda: True)
         parts.engine.write(batch)
         saved.append(sorted(key for _, key in before - set(parts.cache.unsaved)))
     assert saved[:3] == [["a"], ["b"], ["c"]]
@@ -138,7 +138,7 @@ def test_documents_that_need_no_writing_leave_memory_in_slices_of_time_too() -> 
     assert not parts.cache.unsaved
     held, complete = [len(names)], False
     while not complete:
-        complete = parts.cache.housekeep(2_000.0, LogIndex(parts.index), Batch(), set(), LogIndex(0), lambda: True)
+        complete = parts.cache.evict(Batch(), set(), lambda: True)
         held.append(sum(parts.cache.peek("tally", name) is not None for name in names))
     assert max(before - after for before, after in pairwise(held)) <= WEIGHED_AT_ONCE
     assert held[-1] <= 4

@@ -217,8 +217,9 @@ def shelved(*bundles: bytes) -> tuple[ProgramCache, CountingLoader, list[bytes]]
     return ProgramCache(shelf, loader, builtin), loader, [bundle_hash(bundle) for bundle in bundles]
 
 
-def test_the_program_used_least_recently_is_compiled_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(program_cache, "PROGRAMS_MAX", 2)
+@pytest.mark.parametrize(("bound", "value"), [("PROGRAMS_MAX", 2), ("BUNDLES_BYTES_MAX", 2 * len(b"tally 1"))])
+def test_the_program_used_least_recently_is_compiled_again(monkeypatch: pytest.MonkeyPatch, bound: str, value: int) -> None:
+    monkeypatch.setattr(program_cache, bound, value)
     programs, loader, (first, second, third) = shelved(b"tally 1", b"tally 2", b"tally 3")
     for wanted in (first, second, first, third, second):
         programs.get(wanted)

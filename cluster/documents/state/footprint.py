@@ -1,0 +1,67 @@
+"""Estimates the memory that values take in addition to their serialized size.
+
+A table row of 20 bytes takes 400 in memory, and one emoji makes Python store a whole string with four bytes per character. The
+serialized size of a state is known exactly, so only this overhead is estimated, from a sample of each large container.
+
+The result depends on the Python version, so it must never affect the outcome of a command.
+"""
+
+from __future__ import annotations
+
+import enum
+import gc
+from collections import deque
+from collections.abc import Collection
+from itertools import islice
+from sys import getsizeof
+from typing import Any, Final
+
+from cluster.documents.state.index import Indexes
+from cluster.documents.state.journal import Lifetime
+from cluster.documents.state.node import Node
+from cluster.documents.state.record import Record
+from cluster.documents.state.text import Text
+from cluster.documents.state.types import StateType
+
+SAMPLES: Final = 32
+"""The number of elements that are measured in a container. Nested containers share this number."""
+SAMPLES_MIN: Final = 2
+INDEXED_ROW_BYTES: Final = 150
+"""One row's share of one index. Indexes count before they are built, because any read may build them."""
+_SHARED: Final = (type(None), bool, type, enum.Enum, StateType, Lifetime, Indexes)
+"""Objects that do not belong to the value that refers to them."""
+
+
+def overhead(value: Any, samples: int = SAMPLES) -> int:
+    """Return the approximate memory of a state value or a JSON value, excluding the length of its strings and bytes."""
+    kind = type(value)
+    if kind is str or kind is bytes:
+        return getsizeof(value) - len(value)
+    if kind is int or kind is float:
+        return getsizeof(value)
+    if isinstance(value, _SHARED):
+        return 0
+    if kind is dict:
+        return getsizeof(value) + _sampled(value, samples) + _sampled(value.values(), samples)
+    if kind is list or kind is tuple or kind is deque:
+        return getsizeof(value) + _sampled(value, samples)
+    if isinstance(value, Record):  # the field names are shared
+        parts, own = list(value.__dict__.values()), getsizeof(value.__dict__)
+    elif isinstance(value, Node):
+        parts = [part for part in gc.get_referents(value) if part is not value._parent and part is not value._slot]
+        indexes = value._indexes
+        own = 0 if indexes is None else INDEXED_ROW_BYTES * len(indexes.fields) * len(value._moot_parts())
+        if isinstance(value, Text):  # it keeps a joined copy of its chunks
+            own += value._length
+    else:
+        parts, own = gc.get_referents(value), 0
+    return getsizeof(value) + own + sum([overhead(part, samples) for part in parts])
+
+
+def _sampled(values: Collection[Any], samples: int) -> int:
+    """Return the overhead of all values, extrapolated from evenly spaced ones."""
+    if not values:
+        return 0
+    chosen = list(islice(values, 0, None, len(values) // samples | 1))  # an odd stride samples alternating values evenly
+    left = max(SAMPLES_MIN, samples // len(chosen))
+    return sum([overhead(value, left) for value in chosen]) * len(values) // len(chosen)
