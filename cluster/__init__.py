@@ -49,6 +49,7 @@ pyproject.toml).
     __main__.py       runs the `moot` command as `python -m cluster`
 
     logs.py           structured logging, as text or JSON
+    queued_output.py  stdout and stderr that never block a service
     errors.py         the error hierarchy
     command_errors.py the exit codes and expected failures of `moot` commands
     sized_cache.py    an LRU cache that is bounded in bytes

@@ -17,8 +17,9 @@ from typing import Final, NoReturn
 
 import uvloop
 
-from cluster import logs
+from cluster import logs, queued_output
 from cluster.cli.output import err, failure_of, report
+from cluster.cli.standard_streams import outlive_hangups
 from cluster.command_errors import CommandFailed, Exit
 from cluster.config import NodeConfig
 from cluster.durable_files import FULL
@@ -44,10 +45,7 @@ def run_node(configuration: NodeConfig, *, tied: bool, supervised: bool = False)
     supervised: whether `run_supervisor` started this process.
     """
     configuration = _with_invitation(configuration)
-    os.umask(ONLY_OWNER)  # for RocksDB's files, and for an archive in a local directory
-    logs.begin(
-        sys.stderr, node=configuration.node_id, level=configuration.log_level, form=configuration.log_format, shared=supervised
-    )
+    _become_service(configuration, shares_log=supervised)
     with _start_failures(configuration):
         uvloop.run(_serve(configuration, tied, supervised))
 
@@ -57,11 +55,19 @@ def run_supervisor(configuration: NodeConfig, *, tied: bool) -> int:
     from cluster.supervisor.directory import MachineDirectory
     from cluster.supervisor.supervisor import supervise
 
-    os.umask(ONLY_OWNER)
-    logs.begin(sys.stderr, node=configuration.node_id, level=configuration.log_level, form=configuration.log_format)
+    _become_service(configuration, shares_log=False)
     with _start_failures(configuration), contextlib.closing(MachineDirectory(Path(configuration.data_dir))) as directory:
         configuration = replace(configuration, invitation="") if directory.members() else _with_invitation(configuration)
         return supervise(configuration, directory, tied=tied)
+
+
+def _become_service(configuration: NodeConfig, *, shares_log: bool) -> None:
+    os.umask(ONLY_OWNER)  # for RocksDB's files, and for an archive in a local directory
+    outlive_hangups()
+    queued_output.install()
+    logs.begin(
+        sys.stderr, node=configuration.node_id, level=configuration.log_level, form=configuration.log_format, shared=shares_log
+    )
 
 
 @contextlib.contextmanager
@@ -165,7 +171,7 @@ def _begin_again(invitation: str = "") -> NoReturn:
     """
     if invitation:
         os.environ[READ_INVITATION] = invitation
-    logging.shutdown()
+    queued_output.flush()
     for timer in (signal.ITIMER_VIRTUAL, signal.ITIMER_PROF):  # the guard's timers would survive and kill the new process
         signal.setitimer(timer, 0)
     for name in os.listdir("/dev/fd"):
@@ -188,7 +194,7 @@ def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False, super
     assert error is not None, "the node stopped without being signaled"
     if _is_full(error) or isinstance(error, Overloaded):
         if told:
-            logging.shutdown()
+            queued_output.flush()
             os._exit(Exit.DONE)
         _begin_again()
     if isinstance(error, OperatorError):
@@ -202,8 +208,7 @@ def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False, super
             reason=error.reason if isinstance(error, ClusterError) else type(error).__name__,
         )
     report(failed, as_json=False)
-    logging.shutdown()
-    sys.stderr.flush()
+    queued_output.flush()
     may_clear = isinstance(error, StorageDamaged) or not isinstance(error, OperatorError)  # a start replaces a corrupt store
     os._exit(Exit.NO if supervised and may_clear else failed.code)
 

@@ -7,13 +7,10 @@ and libraries that refuse to close those descriptors abort the process.
 from __future__ import annotations
 
 import codecs
-import contextlib
 import io
 import os
-import select
 import signal
 import sys
-from collections.abc import Iterator
 from typing import Final
 
 NAMES: Final = ("stdin", "stdout", "stderr")
@@ -51,16 +48,10 @@ def end_with_terminal() -> None:
         signal.signal(signal.SIGHUP, hung_up)
 
 
-@contextlib.contextmanager
-def lost_if_refused() -> Iterator[None]:
-    """Ignore write errors on non-essential output, for example if the log reader has exited or its disk is full."""
-    try:
-        yield
-    except OSError:
-        outputs = select.poll()
-        for number in OUTPUTS:
-            outputs.register(number, select.POLLOUT)
-        _silence([number for number, events in outputs.poll(0) if events & (select.POLLERR | select.POLLHUP)])
+def outlive_hangups() -> None:
+    """Ignore SIGHUP unless a standard stream is a terminal. Services get it from log rotation and certificate hooks."""
+    if not any(map(os.isatty, range(len(NAMES)))):
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # unlike a handler, this also protects children while they start
 
 
 def _silence(numbers: list[int]) -> None:

@@ -14,9 +14,10 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from cluster import queued_output
 from cluster.cli.output import command, err, failure_of, print_line, report, say, wants_json
 from cluster.cli.reach import Cluster, reached, run
-from cluster.cli.standard_streams import lost_if_refused
+from cluster.cli.standard_streams import outlive_hangups
 from cluster.cli.worker_processes import LOOK_S, Supervisor
 from cluster.client import Client
 from cluster.client.credentials import claims_of
@@ -99,6 +100,7 @@ def worker(
         except InvalidName as error:
             raise WrongUsage(error.message, next_step="--space shop") from None
     order = _Order(path, tuple(spaces or ()), concurrency, cluster.way)
+    outlive_hangups()
     if processes == 1 and not reload and not until_stdin_closes:
         run(_work(order))
         return Exit.DONE
@@ -120,17 +122,17 @@ def _in_child(order: _Order) -> int:
 
 async def _work(order: _Order) -> None:
     """Answer asks until the process is signaled to stop. Raises CommandFailed."""
+    queued_output.install()  # before the project's modules are loaded, which may keep references to the streams
     project, spaces = _loaded(order)
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, _stop, stop, number)
 
     def told(text: str) -> None:
-        with lost_if_refused():  # otherwise the ask would be stuck until its lease expires
-            if wants_json():
-                print_line({"failed": text})
-            else:
-                err.print(text, soft_wrap=True)
+        if wants_json():
+            print_line({"failed": text})
+        else:
+            err.print(text, soft_wrap=True)
 
     principals: dict[str, list[Function[..., Any]]] = {}
     for function in project.functions:

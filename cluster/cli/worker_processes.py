@@ -15,6 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from cluster import queued_output
 from cluster.documents.deploy.project_files import saved_files
 
 LOOK_S: Final = 0.4
@@ -83,6 +84,7 @@ class Supervisor:
             with contextlib.suppress(OSError):
                 sys.stdout.flush()
                 sys.stderr.flush()
+            queued_output.flush()
             os._exit(code)
 
     def _reap(self) -> list[tuple[int, int]]:

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Literal
 
+from cluster import queued_output
 from cluster.documents.meter import METER
 from cluster.logs import log_event
 from cluster.node.guard import STEP_MS
@@ -88,4 +89,5 @@ class Watchdog:
                     log_event("command_too_long", **place, why=reason, limit_ms=self._limit_ms),
                 )
                 faulthandler.dump_traceback(self._marker.stack_file)
+                queued_output.flush()
                 os._exit(WATCHDOG_EXIT_CODE)

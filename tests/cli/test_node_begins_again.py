@@ -72,7 +72,7 @@ asyncio.run(ends())
     ],
 )
 def test_a_supervised_node_reports_a_crash_only_if_a_restart_can_help(error: Exception, code: Exit) -> None:
-    with patch("os._exit") as leave, patch("logging.shutdown"):
+    with patch("os._exit") as leave:
         _end("n1", Mock(exception=lambda: error), supervised=True)
     leave.assert_called_once_with(code)
 

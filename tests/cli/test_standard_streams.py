@@ -100,10 +100,37 @@ def test_a_closed_terminal_asks_once_for_the_end(before: str, told: bytes) -> No
     assert ran(f"exec({HUNG_UP.format(before=before)!r})").stdout == told
 
 
-def test_work_goes_on_when_nobody_reads_its_log() -> None:
+@pytest.mark.parametrize(("terminal", "told"), [(None, b"goes on"), (0, b""), (2, b"")], ids=["service", "stdin", "stderr"])
+def test_sighup_stops_a_service_only_if_it_runs_in_a_terminal(terminal: int | None, told: bytes) -> None:
+    code = f"""
+import os, signal
+signal.signal(signal.SIGHUP, signal.SIG_DFL)
+if {terminal} is not None:
+    os.dup2(os.openpty()[1], {terminal})
+standard_streams.end_with_terminal()
+standard_streams.outlive_hangups()
+signal.raise_signal(signal.SIGHUP)
+os.write(1, b'goes on')
+"""
+    assert ran(f"exec({code!r})", stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL).stdout == told
+
+
+QUEUED = "from cluster import queued_output; queued_output.install(); queued_output.FLUSH_S = {}; "
+
+
+@pytest.mark.parametrize("reader", ["stalled", "gone"])
+def test_a_service_works_and_exits_although_nobody_reads_its_log(reader: str) -> None:
     theirs, ours = os.pipe()
-    os.close(theirs)
-    work = "import os\nwith standard_streams.lost_if_refused(): os.write(2, b'lost')\nos.write(2, b'too'); print('on')"
-    shown = ran(work, stderr=ours, env=environment())
+    if reader == "gone":
+        os.close(theirs)
+    work = "[print('x' * 999, file=sys.stderr) for _ in range(3000)]; import os; os.write(1, b'on')"
+    shown = ran(QUEUED.format(0.1) + work, stderr=ours, env=environment())
     os.close(ours)
-    assert (shown.returncode, shown.stdout) == (0, b"on\n")
+    if reader == "stalled":
+        os.close(theirs)
+    assert (shown.returncode, shown.stdout) == (0, b"on")
+
+
+def test_the_last_lines_of_a_service_and_of_its_forks_are_written() -> None:
+    work = "import os; os.wait() if os.fork() else (print('fork'), os._exit(0)); [print(line) for line in range(9999)]"
+    assert ran(QUEUED.format(60) + work).stdout.decode().split() == ["fork", *map(str, range(9999))]
