@@ -1,16 +1,18 @@
 """Standard output and standard error for services: a write never blocks or fails, even if nobody reads the stream.
 
-Each stream has a bounded queue and a thread that writes it out. Lines that do not fit or cannot be written are dropped, and their
-number is logged once the stream works again. Output that bypasses `sys.stdout` and `sys.stderr` is not queued.
+Each stream has a bounded queue and a thread that writes it out. Lines that do not fit or cannot be written are dropped, and
+their number is logged once the stream works again. Output that bypasses `sys.stdout` and `sys.stderr` is not queued.
 """
 
 from __future__ import annotations
 
 import atexit
+import contextlib
 import io
 import logging
 import os
 import select
+import stat
 import sys
 import threading
 from collections import deque
@@ -110,6 +112,14 @@ def install() -> None:
             writer: Any = QueuedWriter(stream.fileno(), name)
             setattr(sys, name, io.TextIOWrapper(writer, stream.encoding, stream.errors, line_buffering=True))
             _installed.append(writer)
+
+
+def for_crashes(descriptor: int) -> int:
+    """Return a descriptor on which a signal handler can write to the same stream. If that is a pipe, writes do not block."""
+    if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
+        with contextlib.suppress(OSError):  # a duplicate would share the flag with every other writer
+            return os.open(f"/proc/self/fd/{descriptor}", os.O_WRONLY | os.O_NONBLOCK)
+    return descriptor
 
 
 @atexit.register

@@ -24,6 +24,7 @@
 | `pacing.py` | slows the heartbeats between nodes that do not depend on each other |
 | `heartbeats.py` | receives heartbeats and verifies the identity of peers |
 | `routers.py` | the routers that are attached to this node, and what they may send |
+| `readiness.py` | decides whether load balancers should send clients to the node |
 | `clocks.py` | detects clock skew between nodes |
 | `cluster_time.py` | a cluster-wide monotonic time for sessions and invitations |
 | `node_metadata.py` | a node's persistent metadata about itself, its replicas and its peers |

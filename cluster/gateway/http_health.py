@@ -34,7 +34,7 @@ class HealthPaths:
             await self._app(scope, receive, send)
             return
         serves = path == LIVE or self._ready()
-        body = b"ok\n" if serves else b"this node cannot reach the leaders that its clients need\n"
+        body = b"ok\n" if serves else b"this node is catching up, stopping, or cut off from the leaders; see its log\n"
         headers = [
             (b"content-type", b"text/plain; charset=utf-8"),
             (b"content-length", b"%d" % len(body)),

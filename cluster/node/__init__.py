@@ -21,6 +21,7 @@
 | `issuer_keys.py` | fetches the signing keys of OpenID Connect issuers |
 | `system_document.py` | sends the node's own commands, mostly to the system document |
 | `leader_transfer.py` | transfers leadership before shutdown and while the node is drained |
+| `rotation.py` | tells load balancers whether the node is ready |
 | `client_spread.py` | rebalances client connections across nodes |
 | `guard.py` | interrupts document code that uses too much time or memory |
 | `poison.py` | detects commands that crash the process |

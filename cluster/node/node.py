@@ -62,6 +62,7 @@ from cluster.node.membership.join_server import (
 from cluster.node.meter_hook import switch_off_charges
 from cluster.node.open_files import Shortage, open_files, raise_limit
 from cluster.node.resource_usage import MEBIBYTE, coarse
+from cluster.node.rotation import Rotation
 from cluster.placement.rules import PlacementRules
 from cluster.python_support import require_supported_python
 from cluster.session.operations import Kind, Operation
@@ -106,6 +107,7 @@ class Node:
         self._network: Network | None = None
         self._services: Services | None = None
         self._gateways: Gateways | None = None
+        self._rotation: Rotation | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._shutdown = AsyncExitStack()
         self._gossips = False
@@ -132,6 +134,10 @@ class Node:
     @property
     def gateways(self) -> Gateways:
         return _built(self._gateways)
+
+    @property
+    def rotation(self) -> Rotation:
+        return _built(self._rotation)
 
     @property
     def loop(self) -> NodeLoop:
@@ -177,6 +183,7 @@ class Node:
             gossip_liveness=lambda: self.gossip.liveness(),
             full_nodes=lambda: self.gossip.full_nodes(),
         )
+        self._rotation = Rotation(self.core, self.config.election_timeout_ms)
         self._network = build_network(
             self.config,
             self.storage,
@@ -203,7 +210,7 @@ class Node:
             self.services,
             self._security,
             files=files,
-            ready=self._ready_for_clients,
+            ready=self.rotation.check,
             streams=lambda: self.gateways.streams,
         )
         await self._start_gateways()
@@ -362,6 +369,7 @@ class Node:
 
     def _on_heartbeats(self) -> None:
         self.network.router_server.review_credentials(wall_ms())
+        self.rotation.check()
         if self._gossips:
             self.gossip.on_heartbeats()
             self.network.own_clock.look(len(self.core.peers) + 1)
@@ -464,13 +472,9 @@ class Node:
     def _other_gateways(self) -> list[tuple[str, int]]:
         """Return the gateways to which clients may be redirected, or none while the cluster is unstable."""
         nodes, rules = self.network.members.node_statuses(), placement_rules(self.config) or PlacementRules()
-        if not is_calm(nodes, self.gossip.liveness(), monotonic_ms(), rules) or not self._ready_for_clients():
+        if not is_calm(nodes, self.gossip.liveness(), monotonic_ms(), rules) or not self.rotation.check():
             return []
         return other_gateways(nodes, self.node, self.network.members.nodes_not_to_lead)
-
-    def _ready_for_clients(self) -> bool:
-        """The readiness check: whether this node has the cluster metadata and can reach the leaders that clients need."""
-        return self.core.metadata.current.version > 0 and not self.core.routes.unreachable_leaders.sends_away
 
     async def _introduce_to(self, host: str, port: int) -> JoinAnswer:
         store, shown = self.core.liveness.store_id, self._security.shown if self._security is not None else None
@@ -494,7 +498,7 @@ class Node:
             disk_free_mib_min=self.config.disk_free_bytes_min // MEBIBYTE,
             memory_mib=usage.memory_mib,
             memory_free_mib=usage.memory_free_mib,
-            clients=coarse(len(self.gateways.client.clients)) if self._ready_for_clients() else None,
+            clients=coarse(len(self.gateways.client.clients)) if self.rotation.check() else None,
             files_short=self._file_shortage.look(),
         )
 

@@ -444,6 +444,14 @@ class Raft:
         return self._state.commit_index
 
     @property
+    def catch_up_index(self) -> LogIndex | None:
+        """The first commit index that a leader has reported since this replica started, or its own no-op if it led before that.
+
+        It is None until a leader makes contact, and 0 while there have been only probes.
+        """
+        return self._state.catch_up_index
+
+    @property
     def applied_index(self) -> LogIndex:
         return self._state.last_applied
 

@@ -42,6 +42,7 @@ def on_append(state: State, sender: ReplicaId, message: AppendEntries, now_ms: f
     entry.
     """
     _follow(state, sender, now_ms)
+    state.catch_up_index = state.catch_up_index or message.commit
     log, runs = state.log, message.runs
     last = runs[-1].last_index if runs else message.previous_index
     if message.previous_index < log.snapshot.index:
@@ -91,6 +92,7 @@ def on_snapshot_offer(state: State, sender: ReplicaId, message: SnapshotOffer, n
     """Acknowledge the offer if the log already has its entries. Otherwise the owner receives and installs the snapshot."""
     _follow(state, sender, now_ms)
     meta = message.meta
+    state.catch_up_index = state.catch_up_index or meta.index
     if needs_snapshot(state, meta):
         return
     assert meta.term <= state.term, "a snapshot's term must not exceed the leader's term"

@@ -99,6 +99,7 @@ def become_leader(state: State, now_ms: float) -> None:
     state.votes = NO_ENTRIES
     state.self_vote_sequence = 0
     state.term_start = LogIndex(state.log.last_index + 1)
+    state.catch_up_index = state.catch_up_index or state.term_start
     state.progress = {peer: Progress(state.term_start, now_ms) for peer in state.peers}
     state.check_quorum_ms = now_ms + state.config.election_timeout_ms_min
     no_op = [b""]

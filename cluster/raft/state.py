@@ -49,6 +49,7 @@ class State:
     peers: all members except this replica.
     writes: the (sequence, term, last index, start time) of each write that is not yet durable, oldest first. Truncation lowers
         their last indexes.
+    catch_up_index: see `Raft.catch_up_index`. It has no effect on the protocol.
     deadline_ms: the next deadline, unless the replica is quiesced.
 
     Followers and candidates:
@@ -80,6 +81,7 @@ class State:
 
     __slots__ = (
         "asleep",
+        "catch_up_index",
         "check_quorum_ms",
         "commit_index",
         "config",
@@ -159,6 +161,7 @@ class State:
             raise StorageDamaged(f"the log has entries of term {self.log.last_term} but the durable term is {self.term}")
         self.last_applied: LogIndex = max(applied, self.log.snapshot.index)
         self.commit_index: LogIndex = self.last_applied
+        self.catch_up_index: LogIndex | None = None
         self.stalled = False
         self.first_configured: LogIndex = self.log.snapshot.configured
         self.configurations: list[tuple[LogIndex, Configuration]] = [(self.log.snapshot.index, configuration)]

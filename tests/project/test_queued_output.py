@@ -2,10 +2,11 @@
 
 import contextlib
 import os
+import sys
 
 import pytest
 
-from cluster.queued_output import QueuedWriter
+from cluster.queued_output import QueuedWriter, for_crashes
 
 WITHIN_S = 60
 
@@ -48,3 +49,13 @@ def test_lines_that_cannot_be_written_are_counted_once_the_stream_works_again(ca
         writer.write(b"three\n")
         assert writer.wait(WITHIN_S)
     assert ((tmp_path / "log").read_text(), dropped(caplog)) == ("three\n", [2])
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_the_stack_of_a_crash_does_not_wait_for_a_full_pipe():
+    reading, writing = os.pipe()
+    descriptor = for_crashes(writing)
+    os.write(descriptor, b"stack")
+    assert (os.read(reading, 5), os.get_blocking(descriptor), os.get_blocking(writing)) == (b"stack", False, True)
+    for each in (reading, writing, descriptor):
+        os.close(each)

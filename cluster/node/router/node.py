@@ -18,6 +18,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from cluster import queued_output
 from cluster.config import NodeConfig
 from cluster.core.deploy.analyses import AnalysedLoader
 from cluster.core.deploy.metadata import read_metadata
@@ -41,6 +42,7 @@ from cluster.node.node import log_fatal
 from cluster.node.node_metrics import NodeMetrics, Sources
 from cluster.node.open_files import open_files, raise_limit
 from cluster.node.resource_usage import measure
+from cluster.node.rotation import Rotation
 from cluster.node.router.admin import AdminReferral
 from cluster.node.router.attachments import Attachments, members_of
 from cluster.node.router.core import NoCrashRecord, build_core
@@ -69,6 +71,7 @@ class RouterNode:
     core: NodeCore
     loop: NodeLoop
     gateways: Gateways
+    rotation: Rotation
     _attachments: Attachments
     _ended: asyncio.Future[None]
 
@@ -90,6 +93,7 @@ class RouterNode:
         engine, loader = MemoryEngine(), AnalysedLoader(BundleLoader())
         failures = FailureRelay()
         self.core = build_core(self.config, self.node, found, engine, loader, failures.note)
+        self.rotation = Rotation(self.core, self.config.election_timeout_ms, lambda: self._attachments.isolated)
         if keys is not None:
             self._security = introductions.security = self._build_security(keys, found)
         transport = await self._start_network(engine, introductions)
@@ -145,7 +149,7 @@ class RouterNode:
         """Limit the document code that runs on a router: the policies of listings and aggregates."""
         guard = Guard(self.config.runaway_cpu_ms, self.config.runaway_memory_bytes, self.config.watchdog_ms)
         if self._owns_process:
-            guard.install(sys.stderr.fileno())
+            guard.install(queued_output.for_crashes(sys.stderr.fileno()))
             QUARANTINE.attach(NoCrashRecord())
             self._shutdown.callback(guard.uninstall)
         return guard
@@ -180,7 +184,7 @@ class RouterNode:
             StallHeartbeater(transport, monotonic_ms, config.election_timeout_ms, core.liveness.standstill_ms_max),
             self._build_guard(),
             on_metadata=self._on_metadata,
-            on_heartbeats=self._attachments.repair,
+            on_heartbeats=self._on_heartbeats,
         )
         self._shutdown.push_async_callback(transport.stop)
         self._shutdown.callback(self._attachments.stop)
@@ -211,7 +215,7 @@ class RouterNode:
             traffic=counters,
             streams_used=lambda: max(self.gateways.streams.values(), default=0) / config.principal_streams_max,
         )
-        backend = NodeBackend(self.loop, AdminReferral(self.core), times, self._ready_for_clients, tracing)
+        backend = NodeBackend(self.loop, AdminReferral(self.core), times, self.rotation.check, tracing)
         return build_servers(config, self.core, backend, self._security, NodeMetrics(sources), times, open_files(), nodes=list)
 
     # -- tasks -------------------------------------------------------------------------------------------------------
@@ -272,8 +276,9 @@ class RouterNode:
         if self._security is not None:
             self._security.identity.learn()
 
-    def _ready_for_clients(self) -> bool:
-        return not self._attachments.isolated and not self.core.routes.unreachable_leaders.sends_away
+    def _on_heartbeats(self) -> None:
+        self._attachments.repair()
+        self.rotation.check()
 
     def _fail(self, error: BaseException) -> None:
         if not self._ended.done():
