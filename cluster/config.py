@@ -542,6 +542,14 @@ class NodeConfig:
         unit="ms",
         default=10_000,
     )
+    shutdown_delay_ms: int = _setting(
+        Range(0, 600_000),
+        "How long the node keeps serving after SIGTERM, while it reports that it is not ready. Choose a time in which your "
+        "load balancer notices this, and allow the process 30 s more before it is killed. Ctrl-C skips the delay.",
+        unit="ms",
+        default=5_000,
+        kw_only=True,
+    )
     log_level: str = _setting(
         Choice(LOG_LEVELS),
         "The minimum severity of the events that the node logs. `info` includes every change of a replica's Raft role or "

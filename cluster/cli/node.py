@@ -9,7 +9,7 @@ import typer
 
 from cluster.cli.config import ConfigurationFile, with_settings
 from cluster.cli.output import without_json
-from cluster.command_errors import WrongUsage
+from cluster.command_errors import Exit, WrongUsage
 from cluster.config import load
 from cluster.python_support import require_supported_python
 
@@ -42,6 +42,16 @@ def start(
         bool,
         typer.Option("--until-stdin-closes", help="Stop when stdin closes, for example when the parent process exits."),
     ] = False,
+    removed_code: Annotated[
+        int,
+        typer.Option(
+            "--removed-exit-code",
+            help="Exit code of a node that was removed or fenced, so that a service manager can tell that a restart is futile.",
+            metavar="CODE",
+            min=0,
+            max=125,
+        ),
+    ] = Exit.OPERATOR.value,
     supervised: Annotated[bool, typer.Option("--supervised", hidden=True, help="Run as a child of --processes.")] = False,
     *,
     flags: dict[str, Any],
@@ -64,8 +74,10 @@ def start(
     With --role gateway and --join, the node is a stateless router: it only serves clients, and needs no data directory. A
     secure cluster requires --router-credential.
 
-    Flags take precedence over MOOT_* environment variables, which take precedence over the file. Logs go to stderr. On
-    shutdown, the node spends up to 2 s transferring its leaderships.
+    Flags take precedence over MOOT_* environment variables, which take precedence over the file. Logs go to stderr.
+
+    On SIGTERM, the node reports that it is not ready and keeps serving for shutdown_delay_ms, which SIGINT skips. It then
+    spends up to 2 s transferring its leaderships. SIGHUP is ignored, unless the node runs in a terminal.
 
     If the disk is completely full, the node waits, and restarts automatically when disk space is available again.
 
@@ -85,6 +97,6 @@ def start(
     flags |= {"join": ",".join(join) if join else None, "init": begins, "invitation": invitation}
     configuration = load(config, os.environ, flags)
     if configuration.processes == "off" or supervised:
-        run_node(configuration, tied=tied, supervised=supervised)
+        run_node(configuration, tied=tied, supervised=supervised, removed_code=removed_code)
     else:
-        raise typer.Exit(run_supervisor(configuration, tied=tied))
+        raise typer.Exit(run_supervisor(configuration, tied=tied, removed_code=removed_code))

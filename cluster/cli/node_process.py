@@ -10,11 +10,12 @@ import os
 import shutil
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, NoReturn
 
+import typer
 import uvloop
 
 from cluster import logs, queued_output
@@ -23,7 +24,17 @@ from cluster.cli.standard_streams import outlive_hangups
 from cluster.command_errors import CommandFailed, Exit
 from cluster.config import NodeConfig
 from cluster.durable_files import FULL
-from cluster.errors import ClusterError, OperatorError, Overloaded, StorageDamaged, StorageError, StorageFull, Unavailable
+from cluster.errors import (
+    ClusterError,
+    IdentityFenced,
+    NodeRemoved,
+    OperatorError,
+    Overloaded,
+    StorageDamaged,
+    StorageError,
+    StorageFull,
+    Unavailable,
+)
 from cluster.logs import log_event
 from cluster.node.disk_space import reserve_bytes
 from cluster.node.membership.cluster_file import CLUSTER_FILE
@@ -32,6 +43,8 @@ from cluster.storage.rocks import MIB
 
 DISK_ERRORS: Final = (*FULL, errno.EIO)
 """The errors that identify a failed disk write, which carries no file name."""
+REMOVALS: Final = (NodeRemoved, IdentityFenced)
+"""The errors after which a node can never run again under its name."""
 READ_INVITATION: Final = "_MOOT_READ_INVITATION"
 """The environment variable that passes an invitation read from stdin to a re-executed process."""
 ROOM_LOOK_S: Final = 1.0
@@ -39,26 +52,33 @@ ROOM_BYTES_MIN: Final = 16 * MIB
 _log = logging.getLogger(__name__)
 
 
-def run_node(configuration: NodeConfig, *, tied: bool, supervised: bool = False) -> None:
+def run_node(configuration: NodeConfig, *, tied: bool, supervised: bool, removed_code: int) -> None:
     """Run a node until it is signaled, or with `tied` until stdin closes. Raises CommandFailed if it cannot start.
 
     supervised: whether `run_supervisor` started this process.
+    removed_code: the exit code if the node can never run again under its name.
     """
     configuration = _with_invitation(configuration)
     _become_service(configuration, shares_log=supervised)
     with _start_failures(configuration):
-        uvloop.run(_serve(configuration, tied, supervised))
+        try:
+            uvloop.run(_serve(configuration, tied, supervised, removed_code))
+        except REMOVALS as error:
+            report(failure_of(error), as_json=False)
+            raise typer.Exit(removed_code) from None
 
 
-def run_supervisor(configuration: NodeConfig, *, tied: bool) -> int:
+def run_supervisor(configuration: NodeConfig, *, tied: bool, removed_code: int) -> int:
     """Like `run_node`, but run the nodes of a whole machine as child processes. Returns the exit code."""
     from cluster.supervisor.directory import MachineDirectory
+    from cluster.supervisor.restarts import REMOVED
     from cluster.supervisor.supervisor import supervise
 
     _become_service(configuration, shares_log=False)
     with _start_failures(configuration), contextlib.closing(MachineDirectory(Path(configuration.data_dir))) as directory:
         configuration = replace(configuration, invitation="") if directory.members() else _with_invitation(configuration)
-        return supervise(configuration, directory, tied=tied)
+        code = supervise(configuration, directory, tied=tied)
+        return removed_code if code == REMOVED else code
 
 
 def _become_service(configuration: NodeConfig, *, shares_log: bool) -> None:
@@ -109,18 +129,23 @@ def _with_invitation(configuration: NodeConfig) -> NodeConfig:
     return replace(configuration, invitation=Invitation.parse(line).text)
 
 
-async def _serve(configuration: NodeConfig, tied: bool, supervised: bool) -> None:
+async def _serve(configuration: NodeConfig, tied: bool, supervised: bool, removed_code: int) -> None:
     from cluster.node.node import Node
     from cluster.node.router.node import RouterNode
 
     kind: type[Node | RouterNode] = RouterNode if configuration.is_router else Node
     node = kind(configuration, owns_process=True)
-    told = asyncio.Event()
+    told, hurried = asyncio.Event(), asyncio.Event()
+
+    def hurry() -> None:
+        told.set()
+        hurried.set()
+
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, told.set)
+    loop.add_signal_handler(signal.SIGTERM, told.set)  # a second one changes nothing, as systemd and a supervisor both send it
+    loop.add_signal_handler(signal.SIGINT, hurry)
     if tied:
-        loop.add_reader(sys.stdin.fileno(), _end_of_stdin, loop, told)
+        loop.add_reader(sys.stdin.fileno(), _end_of_stdin, loop, hurry)
     started, stopped = asyncio.ensure_future(node.start()), asyncio.ensure_future(told.wait())
     await asyncio.wait((started, stopped), return_when=asyncio.FIRST_COMPLETED)
     if not started.done():  # the node is still waiting to join a cluster
@@ -142,9 +167,14 @@ async def _serve(configuration: NodeConfig, tied: bool, supervised: bool) -> Non
         return
     ended = asyncio.ensure_future(node.wait())
     await asyncio.wait((ended, stopped), return_when=asyncio.FIRST_COMPLETED)
+    if not ended.done():
+        node.rotation.leave()
+        node.gateways.client.end_keep_alive()
+        delay_s, cut_short = configuration.shutdown_delay_ms / 1000, asyncio.ensure_future(hurried.wait())
+        await asyncio.wait((ended, cut_short), timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
     if ended.done():
         await asyncio.sleep(0)  # let a simultaneous signal be handled first
-        _end(configuration.node_id, ended, told=told.is_set(), supervised=supervised)
+        _end(configuration.node_id, ended, told=told.is_set(), supervised=supervised, removed_code=removed_code)
     await node.stop()
     await ended
 
@@ -181,7 +211,14 @@ def _begin_again(invitation: str = "") -> NoReturn:
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
-def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False, supervised: bool = False) -> NoReturn:
+def _end(
+    node_id: str,
+    ended: asyncio.Future[None],
+    *,
+    told: bool = False,
+    supervised: bool = False,
+    removed_code: int = Exit.OPERATOR,
+) -> NoReturn:
     """Print the node's fatal error and exit immediately, like kill -9, leaving the disk unchanged.
 
     A normal Python exit frees objects that gRPC and RocksDB threads still use. That can crash and hide the real exit code.
@@ -210,10 +247,11 @@ def _end(node_id: str, ended: asyncio.Future[None], *, told: bool = False, super
     report(failed, as_json=False)
     queued_output.flush()
     may_clear = isinstance(error, StorageDamaged) or not isinstance(error, OperatorError)  # a start replaces a corrupt store
-    os._exit(Exit.NO if supervised and may_clear else failed.code)
+    code = removed_code if isinstance(error, REMOVALS) else failed.code
+    os._exit(Exit.NO if supervised and may_clear else code)
 
 
-def _end_of_stdin(loop: asyncio.AbstractEventLoop, told: asyncio.Event) -> None:
+def _end_of_stdin(loop: asyncio.AbstractEventLoop, on_end: Callable[[], None]) -> None:
     if not os.read(sys.stdin.fileno(), 4096):
         loop.remove_reader(sys.stdin.fileno())
-        told.set()
+        on_end()

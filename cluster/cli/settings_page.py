@@ -31,6 +31,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
         "advertise_peer_port",
         "advertise_gossip_port",
         "advertise_clients",
+        "shutdown_delay_ms",
         "labels",
     ),
     "Bootstrap or join a cluster": ("init", "initial_nodes", "join", "shard_count", "replication_factor"),

@@ -12,7 +12,7 @@ from cluster.cli.lengths import length_ms
 from cluster.cli.output import changing, command, if_json, note, say
 from cluster.cli.reach import Cluster
 from cluster.cli.space import checked_space
-from cluster.client.context_file import Context
+from cluster.client.context_file import Context, check_address
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
 from cluster.overview.words import moment
 
@@ -45,6 +45,14 @@ def create(
             metavar="FILE.toml",
         ),
     ] = None,
+    gateways: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--gateway",
+            help="Address to write to the context file instead of the members', such as a load balancer's. Can be repeated.",
+            metavar="HOST:PORT",
+        ),
+    ] = None,
 ) -> None:
     """Create a bearer token for a user. Anyone who has it can act as that user until it expires.
 
@@ -64,6 +72,10 @@ def create(
             state="nothing was sent",
             next_step=f"write --context {context}{SUFFIX}; or to use that context: moot --context {context} token create ...",
         )
+    if gateways and context is None:
+        raise WrongUsage("--gateway requires --context FILE.toml", state="nothing was sent")
+    for address in gateways or ():
+        check_address(address)
     wanted = [checked_space(space) for space in spaces or ()]
     answer = cluster.ask("CreateToken", principal=principal, duration_ms=length_ms(ttl), spaces=wanted)
     until = f"valid until {moment(answer.expires_at_ms)} UTC"
@@ -73,8 +85,9 @@ def create(
         say(answer.token)
         note(until)
         return
+    addresses = tuple(dict.fromkeys(gateways or answer.gateway_addresses))  # members may all advertise one load balancer
     try:
-        Context(tuple(answer.gateway_addresses), answer.authority, answer.token).save(context)
+        Context(addresses, answer.authority, answer.token).save(context)
     except OSError as error:
         raise CommandFailed(f"cannot write {context}: {error.strerror}", state="the token is lost", code=Exit.USAGE) from None
     if_json(row | {"context": str(context)})

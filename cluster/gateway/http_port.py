@@ -66,6 +66,11 @@ class SharedPort:
         """The WebSockets whose sessions are open."""
         return [each for each in self._protocols.live.connections if each.is_open] if self._protocols is not None else ()
 
+    def end_keep_alive(self) -> None:
+        """See `Gateway.end_keep_alive`."""
+        if self._protocols is not None:
+            self._protocols.keeps_alive = False
+
     def stop(self, reason: str) -> None:
         """Close HTTP/1.1 connections after their current requests, and redirect WebSocket clients to other gateways."""
         if self._protocols is not None:

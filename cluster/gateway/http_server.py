@@ -38,7 +38,7 @@ from cluster.gateway.token_identity import TokenIdentity
 from cluster.gateway.webhook_secrets import WebhookSecrets
 from cluster.gateway.websocket_sessions import WebSocketConnection, WebSocketSessions
 from cluster.http2 import spare_files
-from cluster.http2.asgi import DirectApp, never
+from cluster.http2.asgi import DirectApp, Exchange, never
 from cluster.http2.protocol import peer_name
 from cluster.http2.untaken import HELD, Backlog
 from cluster.session.failures import failure_of
@@ -281,6 +281,7 @@ def settings_of(
         date_header=False,
         proxy_headers=False,
         lifespan="off",
+        interface="asgi3",
         ws="none" if live is None else Connection,  # any value but "none" lets Connection handle upgrades
         http=protocol,
         h11_max_incomplete_event_size=HEAD_BYTES_MAX,
@@ -295,6 +296,7 @@ class HttpProtocols:
     It serves health checks even above the connection limit.
 
     ready: returns whether the node should receive new clients.
+    keeps_alive: whether a connection stays open after a response.
     """
 
     def __init__(self, service: HttpService, ready: Callable[[], bool]) -> None:
@@ -303,9 +305,21 @@ class HttpProtocols:
         self.direct = service.direct
         self.live = service.live
         self._crowded = HealthPaths(service_unavailable, ready)  # type: ignore[arg-type]
-        self._config = settings_of(self.app, live=self.live, direct=self.direct)
+        self.keeps_alive = True
+        self._config = settings_of(self._serve, live=self.live, direct=self._serve_directly)
         self._config.load()
         self._state = ServerState()
+
+    def _serve_directly(self, scope: Any, body: bytes, exchange: Exchange) -> bool:
+        return self.keeps_alive and self.direct(scope, body, exchange)
+
+    async def _serve(self, scope: Any, receive: Any, send: Any) -> None:
+        async def sending(message: Message) -> None:
+            if not self.keeps_alive and message["type"] == "http.response.start":
+                message["headers"] = [*message["headers"], (b"connection", b"close")]
+            await send(message)
+
+        await self.app(scope, receive, sending)
 
     def protocol(self) -> asyncio.Protocol:
         """Create the protocol for one connection."""

@@ -202,6 +202,10 @@ class Gateway:
         host, _, port = dialed.rpartition(":")
         return f"{host}:{here.rpartition(':')[2]}" if port == str(self._shared_port) else dialed
 
+    def end_keep_alive(self) -> None:
+        """Close each HTTP/1.1 connection after its next response, so that `stop` does not close it under a request."""
+        self._http.end_keep_alive()
+
     async def stop(self, grace_ms: int = 500) -> None:
         """Report NOT_SERVING, redirect sessions to other gateways, and stop. Calls are aborted after `grace_ms`."""
         if not self._is_serving:

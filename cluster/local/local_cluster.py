@@ -550,7 +550,9 @@ class LocalCluster:
                 stdin = os.open(os.devnull, os.O_RDONLY)
             with open(self.log_path(node), "ab", opener=private) as log:
                 output = log.fileno()
-                child = self.launcher.start(arguments, self.directory(node), environment_of_children(), stdin, output, output)
+                # No load balancer needs the delay. Earlier releases ignore the variable, but would reject it in moot.toml.
+                environment = environment_of_children() | {f"{ENVIRONMENT_PREFIX}SHUTDOWN_DELAY_MS": "0"}
+                child = self.launcher.start(arguments, self.directory(node), environment, stdin, output, output)
             os.close(stdin)
             if self._tied:
                 self._ties[child.pid] = tie

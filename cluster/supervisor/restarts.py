@@ -6,6 +6,8 @@ from typing import Final
 
 from cluster.command_errors import Exit
 
+REMOVED: Final = 78
+"""The `--removed-exit-code` of supervised nodes."""
 DELAY_S_MIN: Final = 0.5
 DELAY_S_MAX: Final = 30.0
 STABLE_S: Final = 60.0
@@ -17,7 +19,7 @@ def restart_delay_s(code: int, ran_s: float, last_delay_s: float) -> float | Non
 
     A process that stopped gracefully is restarted too, so an operator can restart a single node with SIGTERM.
     """
-    if code in (Exit.USAGE, Exit.OPERATOR):
+    if code in (Exit.USAGE, Exit.OPERATOR, REMOVED):
         return None
     if ran_s >= STABLE_S:
         return DELAY_S_MIN

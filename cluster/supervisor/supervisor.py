@@ -16,7 +16,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -31,12 +31,15 @@ from cluster.security.secrets import SHARED_FILE, SecretsFolder
 from cluster.supervisor.cores import usable_cores
 from cluster.supervisor.directory import MachineDirectory
 from cluster.supervisor.layout import joining, lay_out, resuming
-from cluster.supervisor.restarts import restart_delay_s
+from cluster.supervisor.restarts import REMOVED, restart_delay_s
 
-NODE_COMMAND: Final = (sys.executable, "-P", "-m", "cluster", "node", "start", "--supervised", "--until-stdin-closes")
+NODE_COMMAND: Final = (
+    *(sys.executable, "-P", "-m", "cluster", "node", "start"),
+    *("--supervised", "--until-stdin-closes", f"--removed-exit-code={REMOVED}"),
+)
 POLL_S: Final = 0.2
 STOP_S: Final = 25.0
-"""How long the nodes may take to stop before they are killed. Service managers usually allow 30 s."""
+"""How long the nodes may take to stop, after their shutdown delay, before they are killed."""
 _log = logging.getLogger(__name__)
 
 
@@ -63,7 +66,7 @@ def supervise(machine: NodeConfig, directory: MachineDirectory, *, tied: bool) -
             if select.select([sys.stdin] if tied else [], [], [], POLL_S)[0] and not os.read(sys.stdin.fileno(), 4096):
                 break
     finally:
-        graceful = supervisor.stop()
+        graceful = supervisor.stop(machine.shutdown_delay_ms / 1000, hurried=lambda: set(signals) != {signal.SIGTERM})
     return Exit.DONE if graceful else Exit.NO
 
 
@@ -109,11 +112,21 @@ class Supervisor:
                 self._start(number, now_s)
         return True
 
-    def stop(self) -> bool:
-        """Stop all nodes, and wait for them. Returns False if one failed to stop gracefully."""
+    def stop(self, delay_s: float, hurried: Callable[[], bool]) -> bool:
+        """Stop all nodes, and wait for them. Returns False if one failed to stop gracefully.
+
+        delay_s: how long the nodes keep serving after SIGTERM.
+        hurried: returns whether to cut that delay short, which closing a node's stdin does.
+        """
         running = {child.config.node_id: child.process for child in self._children.values() if child.process is not None}
         for process in running.values():
             process.terminate()
+        deadline_s = time.monotonic() + delay_s
+        while not hurried() and time.monotonic() < deadline_s and any(each.poll() is None for each in running.values()):
+            time.sleep(POLL_S)
+        for process in running.values():
+            assert process.stdin is not None
+            process.stdin.close()
         deadline_s = time.monotonic() + STOP_S
         for node, process in running.items():
             try:

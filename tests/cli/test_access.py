@@ -137,6 +137,16 @@ async def test_a_context_has_all_that_a_user_needs(node: ScriptedNode, tmp_path:
     assert (failed.code, "nowhere/alice.toml" in failed.err) == (Exit.USAGE, True)
 
 
+async def test_a_context_can_name_a_load_balancer(node: ScriptedNode, tmp_path: Path) -> None:
+    node.answers["CreateToken"] = [TOKEN]
+    asked = ("token", "create", "alice@staff", "--ttl", "1h", "--gateway")
+    assert (await typed(node, tmp_path, *asked, "moot.example:443")).code == Exit.USAGE
+    assert (await typed(node, tmp_path, *asked, "https://moot.example/", "--context", "alice.toml")).code == Exit.USAGE
+    assert not node.asked("CreateToken")
+    assert (await typed(node, tmp_path, *asked, "moot.example:443", "--context", "alice.toml")).code == Exit.DONE
+    assert Context.load(tmp_path / "alice.toml").addresses == ("moot.example:443",)
+
+
 async def test_roles_are_written_as_they_are_listed(node: ScriptedNode, tmp_path: Path) -> None:
     node.answers["GrantRole"] = node.answers["RevokeRole"] = [{"changed": True}]
     for role in ("operator", "owner:chat", "delegate:acme"):

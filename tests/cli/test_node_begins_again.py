@@ -11,8 +11,9 @@ import pytest
 
 from cluster.cli.node_process import _end
 from cluster.command_errors import Exit
-from cluster.errors import IdentityFenced, StorageDamaged, SyncFailed
+from cluster.errors import IdentityFenced, NodeRemoved, StorageDamaged, SyncFailed
 from cluster.other_name import PACKAGE
+from cluster.supervisor.restarts import REMOVED
 from tests.cli.terminal import environment
 
 pytestmark = pytest.mark.slow
@@ -67,13 +68,14 @@ asyncio.run(ends())
     [
         (KeyError(), Exit.NO),
         (StorageDamaged(""), Exit.NO),
-        (IdentityFenced(""), Exit.OPERATOR),
+        (IdentityFenced(""), REMOVED),
+        (NodeRemoved(""), REMOVED),
         (SyncFailed(""), Exit.OPERATOR),
     ],
 )
 def test_a_supervised_node_reports_a_crash_only_if_a_restart_can_help(error: Exception, code: Exit) -> None:
     with patch("os._exit") as leave:
-        _end("n1", Mock(exception=lambda: error), supervised=True)
+        _end("n1", Mock(exception=lambda: error), supervised=True, removed_code=REMOVED)
     leave.assert_called_once_with(code)
 
 

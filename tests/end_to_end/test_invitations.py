@@ -29,7 +29,7 @@ def node(folder: Path, arguments: Sequence[str], stdin: str = "") -> Iterator[Pa
     try:
         yield log
     finally:
-        os.kill(child.pid, signal.SIGTERM)
+        os.kill(child.pid, signal.SIGINT)
         until(child.poll, lambda code: code is not None, WITHIN_S)
 
 

@@ -103,6 +103,8 @@ async def test_three_become_five_and_three_again_and_nothing_is_lost(live: LiveC
             code, words = await ends(live, node)
             assert code == Exit.OPERATOR
             assert "NODE_REMOVED" in words
+            live.local.start(node, ["--removed-exit-code", "78"])
+            assert (await ends(live, node))[0] == 78
             await stands(live, node.node_id, None)
             live.local.forget(node)
         assert [node.node_id for node in live.nodes] == ["n3", "n4", "n5"]

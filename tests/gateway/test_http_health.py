@@ -6,6 +6,8 @@ import asyncio
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import closing
+from http.client import HTTPConnection
 from typing import Any
 
 import pytest
@@ -25,6 +27,18 @@ async def test_a_node_says_whether_it_serves_its_clients(served: Callable[[], An
         assert await asyncio.to_thread(check, f"127.0.0.1:{caller.port}", "/-/live") == "", "there is no need to restart it"
         assert (await asyncio.to_thread(check, f"127.0.0.1:{caller.port}", "/-/other")).startswith("HTTP 4")
     assert await asyncio.to_thread(check, f"127.0.0.1:{caller.port}"), "it is gone"
+
+
+async def test_a_stopping_gateway_tells_http_clients_not_to_reuse_their_connections() -> None:
+    def connection_header() -> str | None:
+        with closing(HTTPConnection("127.0.0.1", caller.port)) as connection:
+            connection.request("GET", "/text/a/", headers={"moot-principal": "ann@acme"})
+            return connection.getresponse().getheader("connection")
+
+    async with serving() as caller:
+        assert await asyncio.to_thread(connection_header) is None
+        caller.gateway.end_keep_alive()
+        assert await asyncio.to_thread(connection_header) == "close"
 
 
 async def test_the_check_is_a_program_with_an_exit_code() -> None:

@@ -21,7 +21,7 @@ from cluster.node.membership.data_directory import identity_for_joining
 from cluster.security.secrets import Secrets, SecretsFolder
 from cluster.supervisor.directory import MachineDirectory
 from cluster.supervisor.layout import lay_out
-from cluster.supervisor.restarts import DELAY_S_MAX, DELAY_S_MIN, STABLE_S, restart_delay_s
+from cluster.supervisor.restarts import DELAY_S_MAX, DELAY_S_MIN, REMOVED, STABLE_S, restart_delay_s
 from cluster.supervisor.supervisor import Supervisor
 
 
@@ -78,7 +78,7 @@ def test_a_process_that_keeps_crashing_is_restarted_less_and_less_often(machine:
     assert restart_delay_s(-9, STABLE_S, DELAY_S_MAX) == DELAY_S_MIN
 
 
-@pytest.mark.parametrize("code", [Exit.USAGE, Exit.OPERATOR])
+@pytest.mark.parametrize("code", [Exit.USAGE, Exit.OPERATOR, REMOVED])
 def test_a_process_that_needs_an_operator_stays_down_while_the_others_run(machine: Machine, code: int) -> None:
     machine.join(1)
     machine.join(2)
