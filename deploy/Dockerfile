@@ -26,7 +26,7 @@ USER moot
 VOLUME /var/lib/moot/data
 # Ports for clients, peers (TCP) and gossip (UDP and TCP). A plain cluster accepts clients only on the container's loopback.
 EXPOSE 7400/tcp 7401/tcp 7402/udp 7402/tcp
-# On SIGTERM, a node drains: it transfers its leaderships before it exits.
+# On SIGTERM, a node reports that it is not ready, serves for shutdown_delay_ms, and transfers its leaderships before it exits.
 STOPSIGNAL SIGTERM
 # Checks the health of this node, not of the cluster.
 HEALTHCHECK --interval=5s --timeout=3s --start-period=20s --retries=3 CMD ["python", "-m", "moot.health"]

@@ -5,8 +5,8 @@ x-node: &node
   restart: unless-stopped
   # A hung node is terminated by a signal, which it would ignore if it ran as PID 1.
   init: true
-  # Long enough for the node to transfer its leaderships before it exits.
-  stop_grace_period: 30s
+  # Long enough for the node to serve for shutdown_delay_ms (5 s), and then transfer its leaderships.
+  stop_grace_period: 35s
   # A node uses at most one core. Limit its memory too, so that runaway document code cannot exhaust the machine.
   mem_limit: 1g
   read_only: true

@@ -72,7 +72,7 @@ spec:
       automountServiceAccountToken: false # a node never calls the Kubernetes API
       enableServiceLinks: false # their variables would share the prefix MOOT_ with settings
       shareProcessNamespace: true # as PID 1, a hung node would ignore the signal that terminates it
-      terminationGracePeriodSeconds: 30 # allows the node to transfer its leaderships before it exits
+      terminationGracePeriodSeconds: 35 # the node serves for shutdown_delay_ms (5 s), and then transfers its leaderships
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -98,8 +98,14 @@ spec:
               value: moot-0=moot-0.moot:7400:7401:7402,moot-1=moot-1.moot:7400:7401:7402,moot-2=moot-2.moot:7400:7401:7402
             - name: MOOT_SECRETS_FILE
               value: /run/secrets/moot/moot.secrets
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: MOOT_CLIENT_NAMES
-              value: moot-clients,localhost
+              value: moot-clients,moot-clients.$(NAMESPACE),moot-clients.$(NAMESPACE).svc,moot-clients.$(NAMESPACE).svc.cluster.local
+            - name: MACHINE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: MOOT_LABELS # pods on one machine fail together
+              value: host=$(MACHINE)
           ports:
             - {name: clients, containerPort: 7400}
             - {name: peers, containerPort: 7401}
@@ -114,7 +120,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe:
+          readinessProbe: # a rolling update waits until the node has caught up
             httpGet: {path: /-/ready, port: clients, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 3
@@ -165,6 +171,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       shareProcessNamespace: true
+      terminationGracePeriodSeconds: 35 # the router serves for shutdown_delay_ms (5 s), while Services drop it
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

@@ -14,7 +14,9 @@ import yaml
 from typer.main import get_command
 
 from cluster import config, health
+from cluster.command_errors import Exit
 from cluster.gateway.http_health import LIVE, READY
+from cluster.supervisor.supervisor import STOP_S
 
 ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "deploy"
@@ -86,7 +88,23 @@ def test_containers_agree_on_the_first_nodes_and_are_reached_by_their_service_na
 def environment_of_pod(name: str) -> dict[str, str]:
     """The environment of a pod to which Kubernetes gives this name."""
     (container,) = pod()["containers"]
-    return {each["name"]: each.get("value", name).replace("$(MOOT_NODE_ID)", name) for each in container["env"]}
+    fields = {"metadata.name": name, "metadata.namespace": "shop", "spec.nodeName": "machine-7.internal"}
+    environment: dict[str, str] = {}
+    for each in container["env"]:
+        value = each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
+        environment[each["name"]] = re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], value)
+    return environment
+
+
+def names_of_service(name: str, namespace: str) -> set[str]:
+    return {name, *(f"{name}.{namespace}{domain}" for domain in ("", ".svc", ".svc.cluster.local"))}
+
+
+def test_pods_accept_every_name_of_their_service_and_know_their_machine() -> None:
+    node = config.load(DEPLOY / "moot.toml", environment_of_pod("moot-0"))
+    assert (set(node.client_names), node.labels) == (names_of_service("moot-clients", "shop"), {"host": "machine-7.internal"})
+    names = re.findall(r"--name (moot-routers\S*)", (DEPLOY / "README.md").read_text())
+    assert set(names) == names_of_service("moot-routers", "default")
 
 
 @pytest.mark.parametrize("number", range(3))
@@ -264,6 +282,24 @@ def test_stopping_is_given_the_same_time_everywhere() -> None:
     seconds = unit()["Service"]["TimeoutStopSec"]
     assert {service["stop_grace_period"] for service in compose()["services"].values()} == {f"{seconds}s"}
     assert pod()["terminationGracePeriodSeconds"] == int(seconds)
+    assert manifest("Deployment", "moot-router")["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] == int(seconds)
+    assert DEFAULTS["shutdown_delay_ms"] / 1000 + STOP_S < int(seconds)
+
+
+def test_unit_does_not_restart_a_removed_node() -> None:
+    (code,) = unit_lines("RestartPreventExitStatus")
+    assert unit()["Service"]["ExecStart"].endswith(f" --removed-exit-code {code}")
+    assert int(code) not in set(Exit), "a node whose fsync failed must be restarted"
+
+
+def test_the_manual_installs_the_documentation_of_the_unit() -> None:
+    path = unit()["Unit"]["Documentation"].removeprefix("file://")
+    assert f"install -m 644 deploy/README.md {path}\n" in (DEPLOY / "README.md").read_text()
+
+
+def test_the_manual_quotes_the_load_balancer_example() -> None:
+    (quoted,) = re.findall(r"```text\n(defaults\n.*?)```", (DEPLOY / "README.md").read_text(), flags=re.DOTALL)
+    assert quoted in (DEPLOY / "haproxy.cfg").read_text()
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Real reverse proxies on loopback, with their default limits."""
+"""Real reverse proxies on loopback, with their default limits, and a load balancer."""
 
 from __future__ import annotations
 
@@ -50,6 +50,13 @@ async def traefik(folder: Path, target: str, *options: str) -> AsyncIterator[str
     routing = (f"--entryPoints.moot.address=127.0.0.1:{port}", f"--providers.file.filename={routes}")
     async with _running(port, "traefik", *offline, *routing, *options):
         yield f"127.0.0.1:{port}"
+
+
+@asynccontextmanager
+async def haproxy(configuration: Path, port: int) -> AsyncIterator[None]:
+    """Run HAProxy with a configuration that listens on this port."""
+    async with _running(port, "haproxy", "-db", "-f", str(configuration)):
+        yield
 
 
 @asynccontextmanager
