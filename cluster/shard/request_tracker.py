@@ -48,7 +48,7 @@ from cluster.shard.proposals.outbox_relay import OutboxRelay
 from cluster.shard.reads.connections import has_connections
 from cluster.shard.reads.create_on_use import Creations
 from cluster.shard.reads.fanout import Fanout
-from cluster.shard.reads.reader import READS_AT_ONCE, READS_WAITING_MAX, Reader, Unanswered, WaitingReads
+from cluster.shard.reads.reader import NO_READS, READS_AT_ONCE, READS_WAITING_MAX, Reader, Unanswered, WaitingReads
 from cluster.shard.reads.totals import SOON
 from cluster.shard.reads.waiting_watches import Waiting
 from cluster.shard.refusals import redirect, refuse, refuse_all, silent_gateway
@@ -156,7 +156,7 @@ class RequestTracker:
         """The index of this leader's last entry that offloads or reloads documents. It outlasts `answer_all` and a
         replay, after which the replica can lead again in the same term.
         """
-        self._reads = WaitingReads(reader.waiting_watches)
+        self._reads = NO_READS
         self._creations: Creations | None = None
         self._link_guard: LinkGuard | None = None
         self.clock = clock
@@ -363,7 +363,7 @@ class RequestTracker:
         totals = self._batcher.cache.totals
         if totals is not None and totals.due:
             due, totals.due = totals.due, []
-            self._reads.add_confirmed(due)
+            self._get_reads().add_confirmed(due)
 
     def node_silent(self, node: NodeId, turn: ReadyBuilder) -> None:
         """Reject the pending watches of an unresponsive gateway, which would otherwise become viewers after it is gone."""
@@ -493,7 +493,7 @@ class RequestTracker:
             self._keep_waiting(unanswered, turn)
         elif operation.kind == Kind.QUERY and operation.waits and 0 < operation.known_term == self.led_term:
             operation.last_change = SOON  # the client's result is from this term, so the response cannot be older
-            self._reads.add_confirmed([(stream, operation)])
+            self._get_reads().add_confirmed([(stream, operation)])
         else:
             self._await_confirmation(stream, operation, turn)
 
@@ -511,7 +511,7 @@ class RequestTracker:
 
     def _await_confirmation(self, stream: StreamKey, operation: Operation, turn: ReadyBuilder) -> None:
         """Queue a read, or the rejection of a command, until leadership is confirmed."""
-        if not self._reads.add(stream, operation):
+        if not self._get_reads().add(stream, operation):
             refuse(stream, operation, Overloaded("too many reads are queued", retry_after_ms=50), turn)
 
     # -- commands ----------------------------------------------------------------------------------------------------
@@ -726,6 +726,11 @@ class RequestTracker:
 
     def _note_proposed(self, proposed: Proposed) -> None:
         self._get_proposals().add(proposed)
+
+    def _get_reads(self) -> WaitingReads:
+        if self._reads is NO_READS:
+            self._reads = WaitingReads(self._reader.waiting_watches)
+        return self._reads
 
     def _get_proposals(self) -> InflightProposals:
         if self._proposals is NOTHING_PROPOSED:
@@ -980,7 +985,7 @@ class RequestTracker:
         while reads := self._reads.ready(applied):
             answered = self._answer_some(reads, turn, now_ms, expired, unanswered)
             if answered < len(reads):
-                self._reads.put_back(applied, reads[answered:])
+                self._get_reads().put_back(applied, reads[answered:])
                 break
             if len(reads) == READS_AT_ONCE and expired():
                 break
@@ -1049,7 +1054,7 @@ class RequestTracker:
                 error = Overloaded("too many reads of this document are queued", retry_after_ms=1_000, bound="read_wait_ms_max")
                 refuse(stream, operation, error, turn)
             else:
-                self._reads.defer((stream, operation))
+                self._get_reads().defer((stream, operation))
                 self._fanout.reads.defer(name, self._answer_deferred)
 
     def _answer_deferred(self, name: Name, turn: ReadyBuilder) -> bool:
@@ -1102,10 +1107,10 @@ class RequestTracker:
         computed, unanswered = ReadyBuilder(), Unanswered(confirmed=True)
         answered = self._answer_some(reads, computed, now_ms, expired, unanswered)
         if answered < len(reads):
-            self._reads.ask_again(reads[answered:])
+            self._get_reads().ask_again(reads[answered:])
             reads = reads[:answered]
         if not self._replica.raft.lease_holds(clock()):
-            self._reads.ask_again(reads)
+            self._get_reads().ask_again(reads)
             return
         self._keep_waiting(unanswered, turn)
         for stream, replies in computed.replies.items():
@@ -1127,7 +1132,7 @@ class RequestTracker:
         """Queue the reads that must wait for the scheduler, or for their document to be upgraded, loaded or created."""
         self._defer_reads(unanswered.deferred, turn)
         if unanswered.outdated:
-            self._reads.hold(unanswered.outdated)
+            self._get_reads().hold(unanswered.outdated)
         self._await_records(unanswered.shelved, turn)
         self._await_links(unanswered.unconfirmed, turn)
         if unanswered.missing:

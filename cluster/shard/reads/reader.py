@@ -787,6 +787,10 @@ class WaitingReads:
         return self._watches.take(reads)
 
 
+NO_READS = WaitingReads(WaitingWatches())
+"""An empty queue shared by all replicas that have served no read. Nothing may be added to it."""
+
+
 def _split(
     confirmed: list[tuple[int, list[Waiting]]], applied: int, count: int
 ) -> tuple[list[Waiting], list[tuple[int, list[Waiting]]]]:
