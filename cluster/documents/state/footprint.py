@@ -35,6 +35,9 @@ _SHARED: Final = (type(None), bool, type, enum.Enum, StateType, Lifetime, Indexe
 def overhead(value: Any, samples: int = SAMPLES) -> int:
     """Return the approximate memory of a state value or a JSON value, excluding the length of its strings and bytes."""
     kind = type(value)
+    if kind is str and not value.isascii():  # once it has been serialized, it also keeps its UTF-8 form
+        encoded = value.encode(errors="replace")
+        return getsizeof(encoded.decode()) + len(encoded) - len(value)
     if kind is str or kind is bytes:
         return getsizeof(value) - len(value)
     if kind is int or kind is float:

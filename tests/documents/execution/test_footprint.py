@@ -101,7 +101,9 @@ def test_a_loaded_document_takes_about_its_estimate_and_is_freed_without_the_col
     tracemalloc.start()
     try:
         instance = stage.program.load(DocumentId("stage", "two"), state)
-        taken, estimate = tracemalloc.get_traced_memory()[0], instance.memory_bytes()
+        estimate = instance.memory_bytes()
+        instance.dump()  # strings keep their encoded form
+        taken = tracemalloc.get_traced_memory()[0]
     finally:
         tracemalloc.stop()
     assert 0.75 < estimate / taken < 2, (estimate, taken)
