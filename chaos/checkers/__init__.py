@@ -14,6 +14,7 @@ Raft and apply:
     completion.py       transfers and splits finish, and leave no data behind
     commands.py         each committed command runs once, and is the same on all replicas
     archive.py          the archive holds the committed log, and nodes retain entries until it does
+    log_bytes.py        the logs of a node stay within their budget in bytes
     shelving.py         offloaded documents are in the archive, and get no commands
     replicas.py         replicas have identical checkpoints at the same position
     erasures.py         erased data leaves no trace

@@ -37,7 +37,7 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "storage": (*_RAFT, *_STATE, "storage", "power", "full disks", "answers"),
     "documents": (*_STATE, *_VIEWS, "order", "answers", "time", "counted work", "processes", "liveness"),
     "healing": ("divergence", "positions", "equal replicas", "liveness"),
-    "snapshots": (*_RAFT, *_STATE, "old history"),
+    "snapshots": (*_RAFT, *_STATE, "old history", "log bytes"),
     "keeping": ("kept",),
     "custody": ("copies",),
     "telling": (

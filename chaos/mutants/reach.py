@@ -31,6 +31,7 @@ from chaos.sim.purges import has_purges
 from chaos.sim.scenario import PATIENT_MS, Scenario, deafens
 from chaos.sim.webhooks import has_webhooks
 from cluster.session.operations import Kind
+from cluster.shard.compaction import CompactionConfig
 from cluster.shard.reads.viewers import USUAL_CROWDS
 from cluster.storage.engine import Family
 
@@ -225,6 +226,10 @@ COLD_DOCUMENTS = Reach(
 LATE_SURVIVORS = Reach(
     "archives, late survivors",
     lambda scenario: scenario.archive is not None and scenario.archive.recovers and scenario.archive.late,
+)
+SMALL_LOGS = Reach(
+    "small log budgets",
+    lambda scenario: scenario.limits.checkpoints and scenario.limits.log_bytes_max < CompactionConfig().bytes_max,
 )
 OLD_HISTORY = Reach("old history", lambda scenario: scenario.history_ms < math.inf)
 ARCHIVED_HISTORY = Reach("archives, old history", lambda scenario: ARCHIVES.reaches(scenario) and OLD_HISTORY.reaches(scenario))

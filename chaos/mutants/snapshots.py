@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from chaos.mutants.mutant import Patch, collector
-from chaos.mutants.reach import OLD_HISTORY
+from chaos.mutants.reach import OLD_HISTORY, SMALL_LOGS
 from cluster.core.snapshot import sender as snapshot_sender
 from cluster.core.snapshot.receiver import SnapshotReceiver
 from cluster.core.snapshot.sender import SnapshotSender
@@ -17,6 +17,7 @@ from cluster.raft.lineage import Lineage
 from cluster.raft.progress import Progress, ProgressState
 from cluster.raft.state import State
 from cluster.session.table import StoredTable
+from cluster.shard.log_size import LogSize
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
 from cluster.shard.persistence.old_history import OldHistory
@@ -32,6 +33,22 @@ MUTANTS, mutant = collector()
 def log_cut_past_unsaved_records(patch: Patch) -> None:
     patch.set(DocumentCache, "save_older_than", lambda cache, index, batch: None)
     patch.set(DocumentCache, "oldest_unsaved", lambda cache: None)
+
+
+@mutant("the log budget counts entries and not their bytes", SMALL_LOGS, checker="log bytes")
+def log_budget_counts_entries(patch: Patch) -> None:
+    original = patch.set(LogSize, "add", lambda size, index, payload_bytes: original(size, index, 0))
+
+
+@mutant("a log is truncated to the budget although documents changed by it were not saved", SMALL_LOGS)
+def log_shrunk_past_unsaved_records(patch: Patch) -> None:
+    def shrink_log(replica: ShardReplica, floor: LogIndex, now_ms: float, turn: Any) -> bool:
+        unsaved, replica.cache.unsaved = replica.cache.unsaved, {}
+        done: bool = original(replica, floor, now_ms, turn)
+        replica.cache.unsaved = unsaved
+        return done
+
+    original = patch.set(ShardReplica, "shrink_log", shrink_log)
 
 
 @mutant("an installed snapshot discards the acknowledged entries after it (trap 48)")

@@ -46,6 +46,7 @@ MARKS: dict[str, str] = {
     "alarms_unpaid": "an alarm waited for a payment and fired after it",
     "balances_refused": "a request was rejected because a balance was exhausted",
     "balances_used_up": "a space exhausted its balance and resumed after the next payment",
+    "log_budgets_reached": "the logs of a node exceeded their budget in bytes",
     "leaders_overloaded": "a leader was offered three times its capacity",
     "overloads_refused": "an overloaded leader rejected commands that would have waited too long",
     "pages_steered": "a page was sent to the leader of its room",

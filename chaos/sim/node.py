@@ -38,7 +38,6 @@ from cluster.ids import NodeId, ShardId
 from cluster.node.stall_heartbeats import LOOKS_PER_TIMEOUT
 from cluster.raft.config import RaftConfig
 from cluster.session.operations import Delta, Operation, Reply
-from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import LogCommand
 from cluster.shard.model.failures import HandlerFailure
 from cluster.shard.reads.connections import GRACE_MS
@@ -261,7 +260,7 @@ class SimulatedNode:
                 tombstones_kept_ms=self.world.tombstones_kept_ms,
                 history_ms=self.world.scenario.history_ms,
             ),
-            compaction=CompactionConfig(limits.every_entries, limits.kept_entries, limits.lagging_entries),
+            compaction=limits.compaction,
             commands_max=limits.commands_max,
             crowds=limits.crowds,
             connection_grace_ms=grace_ms,

@@ -78,6 +78,7 @@ from cluster.core.snapshot.sender import CHUNK_BYTES
 from cluster.documents.runtime import Settings
 from cluster.ids import NodeId
 from cluster.placement.rules import PlacementRules
+from cluster.shard.compaction import CompactionConfig
 from cluster.shard.model.entries import COMMANDS_MAX
 from cluster.shard.reads.viewers import USUAL_CROWDS, WatchGroupLimits
 
@@ -120,6 +121,8 @@ THAWS = 0.75
 """Share of seeds in which an operator thaws documents that are frozen because their replicas differ."""
 LEADER_FAULTS = 0.3
 """Share of seeds in which one leader stays faulty after everything else is healed."""
+SMALL_LOGS = 0.12
+"""Share of seeds in which the logs reach their budget in bytes."""
 FORGETFUL = 0.2
 """Share of seeds in which nodes delete old history."""
 ROUTED = 0.1
@@ -151,6 +154,7 @@ class Limits:
     crowds: the thresholds at which viewers of the same document are served together, as a watch group.
     notice_after_ms: how long a leader waits to piggyback a new commit index on new entries before it sends the commit index in
     a message of its own.
+    log_bytes_max: the budget for all Raft logs of a node.
     """
 
     nodes: int
@@ -189,6 +193,13 @@ class Limits:
     crowds: WatchGroupLimits
     notice_after_ms: float
     snapshot_bytes_per_second: int = CoreConfig().snapshot_bytes_per_second
+    log_bytes_max: int = CompactionConfig().bytes_max
+
+    @property
+    def compaction(self) -> CompactionConfig:
+        """The thresholds for truncating logs. The budget in memory is a quarter of that on disk, as in production."""
+        entries = (self.every_entries, self.kept_entries, self.lagging_entries)
+        return CompactionConfig(*entries, bytes_max=self.log_bytes_max, cached_bytes_max=self.log_bytes_max // 4)
 
     @property
     def keys_max(self) -> int:
@@ -372,6 +383,9 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
     source = streams.named("old history")
     if source.random() < FORGETFUL:
         scenario = replace(scenario, history_ms=source.choice((100.0, 1_000.0, 4_000.0)))
+    source = streams.named("log budget")
+    if source.random() < SMALL_LOGS:
+        scenario = replace(scenario, limits=_with_log_budget(limits, source))
     source = streams.named("older code")
     if source.random() < OLDER_CODE_SHARE:
         known = tuple(work for work in scenario.work if work.space != "kiosk")  # its asks may end in ways that need format 3
@@ -406,6 +420,12 @@ def draw(seed: int, story: StoryPlan | None = None) -> Scenario:
         scenario = replace(scenario, faults=with_file_rot(scenario.faults, streams, names))
     crowd = draw_crowd(streams) if theme is not Theme.LEASES else None
     return with_crowd(scenario, crowd) if crowd is not None else scenario
+
+
+def _with_log_budget(limits: Limits, source: random.Random) -> Limits:
+    """Limit the logs in bytes. Usually the limit in entries is lifted, so that only the budget truncates them."""
+    every_entries = source.choice((limits.every_entries, *[CompactionConfig().every_entries] * 3))
+    return replace(limits, every_entries=every_entries, log_bytes_max=source.choice((1_000, 4_000, 16_000)))
 
 
 def draw_authored(seed: int, plan: AuthoredPlan) -> Scenario:

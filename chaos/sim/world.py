@@ -50,6 +50,7 @@ from chaos.checkers.ledgers import Ledgers
 from chaos.checkers.links import Links
 from chaos.checkers.listings import Listings
 from chaos.checkers.live_pages import LivePages
+from chaos.checkers.log_bytes import LogBytes
 from chaos.checkers.newcomers import Newcomers
 from chaos.checkers.newest_code import NewestCode
 from chaos.checkers.old_history import OldHistory
@@ -386,6 +387,7 @@ class World:
             self.routers,
             Routers(self),
             BusyLoops(self),
+            LogBytes(self),
             HeartbeatRates(self),
             self.trust,
             self.fresh_instances,
