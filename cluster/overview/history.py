@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from cluster.documents.handlers.outbox import MADE_ID, decode_conclusion, decode_delivery
 from cluster.documents.runtime import ABSENT, LOST, Code
-from cluster.errors import ClusterError, HistoryGap, HistoryTrimmed, OutcomeUnknown, Unavailable, UnknownDocument
+from cluster.errors import ClusterError, HistoryGap, HistoryTrimmed, OutcomeUnknown, TooLarge, Unavailable, UnknownDocument
 from cluster.ids import DocumentId, Position
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
@@ -27,7 +27,7 @@ from cluster.shard.model.document import DocumentCheckpoint, decode_record
 from cluster.v1 import admin_pb2
 
 PAGE: Final = 50
-"""The default number of commands per response. This many always fit, even if each one carries an image."""
+"""The default number of commands per response. This many messages always fit, but imports and repairs can be larger."""
 PAGE_MAX: Final = 500
 """The page size after a page of small commands, so that a long history needs few calls."""
 SMALL_PAGE_BYTES: Final = 1 << 20
@@ -111,6 +111,8 @@ async def read_history(
                     page = longest = wanted // 2
             elif wanted > PAGE:
                 page = longest = PAGE  # the next commands may be too large for one response
+            elif isinstance(error, TooLarge) and wanted > 1:
+                page = wanted // 2
             else:
                 raise
             continue

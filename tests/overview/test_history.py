@@ -10,7 +10,7 @@ import pytest
 from cluster.client.channel import RESPONSE_BYTES_MAX
 from cluster.core.lanes import FRAME_BYTES_MAX
 from cluster.documents.runtime import Settings
-from cluster.errors import HistoryTrimmed, Unavailable
+from cluster.errors import HistoryTrimmed, TooLarge, Unavailable
 from cluster.http2.limits import Http2Limits
 from cluster.ids import DocumentId, Position
 from cluster.overview.history import PAGE, PAGE_MAX, SMALL_PAGE_BYTES, read_end, read_history
@@ -52,6 +52,16 @@ def test_a_page_of_the_largest_commands_fits_into_one_answer() -> None:
 async def test_the_last_commands_of_an_epoch_are_read(epoch: int, count: int, indexes: list[int]) -> None:
     commands, _ = await read_end(node, LOBBY, epoch, count)
     assert [each.position.index for each in commands] == indexes
+
+
+async def test_a_page_is_halved_until_it_fits() -> None:
+    async def ask(method: str, **fields: Any) -> Any:
+        if fields["limit"] > 2:
+            raise TooLarge("these commands do not fit into one response")
+        return await node(method, **fields)
+
+    commands, _ = await read_history(ask, LOBBY, 1, 0, 0)
+    assert [each.position.index for each in commands] == [*KEPT[1]]
 
 
 async def test_pages_are_long_until_commands_are_large() -> None:

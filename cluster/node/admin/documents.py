@@ -6,9 +6,11 @@ Each change is a command to the document, which this node sends on the operator'
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
+from itertools import chain
 from typing import Final
 
 import msgspec
@@ -16,6 +18,7 @@ import msgspec
 from cluster.archive.names import DAY_MS
 from cluster.archive.retention import CLEAR_AFTER_DAYS
 from cluster.core.config import TOMBSTONES_KEPT_MS
+from cluster.core.lanes import FRAME_BYTES_MAX
 from cluster.core.replicas.purger import ROUND_MS
 from cluster.decoding import UNDECODABLE
 from cluster.documents.canonical_json import INTEGER_MAX
@@ -27,6 +30,7 @@ from cluster.errors import (
     InvalidPatch,
     InvalidRequest,
     RejectedError,
+    TooLarge,
     Unavailable,
     UnknownDocument,
 )
@@ -51,6 +55,8 @@ DISKS_CLEAR_DAYS: Final = 33
 """The time until erased data is gone from disk. Logs are truncated within two days (`cluster.core.replicas.log_retention`),
 RocksDB rewrites files with deleted values within 30 more, and it checks for them once a day (`Node._flush_daily`).
 """
+PAGE_BYTES_MAX: Final = FRAME_BYTES_MAX
+"""The size above which a page of history could reach neither a client nor a peer."""
 _CODE_NAMES = ("OK", "REFUSED", "FAILED", "BUDGET", "DENIED", "POISONED", "REJECTED")
 
 
@@ -102,11 +108,14 @@ async def read_history(context: AdminContext, request: Row) -> Row:
     start = start or earliest
     if start < earliest:
         raise HistoryTrimmed(f"the earliest retained index of {document} is {earliest}", earliest=earliest)
-    rows, end = older.rows, start + limit
-    following = rows[-1][0] + rows[-1][1] if rows else start
+    rows: Iterable[tuple[int, int, bytes]] = older.rows
+    end = start + limit
+    following = older.rows[-1][0] + older.rows[-1][1] if older.rows else start
     if following < end and (begins is None or (epoch, following) >= begins):
-        rows = [*rows, *store.read(document, epoch, following, end - following)]
-    commands = [command for first, _, body in rows for command in _history_rows(epoch, first, decode_row(body), start, end)]
+        rows = chain(rows, store.read(document, epoch, following, end - following))
+    commands = _page(
+        command for first, _, body in rows for command in _history_rows(epoch, first, decode_row(body), start, end)
+    )
     record = older.record
     if request["with_record"] and epoch == epochs[0] and not older.rows:
         if not packed and replica.cache.is_shelved(document.space, document.key):
@@ -154,6 +163,21 @@ async def _read_older(
         return await context.read_archive(read), ""
     except (Unavailable, ArchiveDamaged) as error:
         return NOTHING_OLDER, error.message
+
+
+def _page(commands: Iterable[Row]) -> list[Row]:
+    """Collect the commands of a response. Raises TooLarge as soon as they cannot fit, so that the rest is never read.
+
+    The page is not shortened instead, because clients take a short page for the last one.
+    """
+    page: list[Row] = []
+    size = 0
+    for command in commands:
+        size += len(command["payload"]) + len(command["answer"])
+        if size > PAGE_BYTES_MAX:
+            raise TooLarge(f"these commands do not fit into one response; set `limit` to {len(page)}", limit=PAGE_BYTES_MAX)
+        page.append(command)
+    return page
 
 
 def _history_rows(epoch: int, first: int, row: HistoryRow, start: int, end: int) -> list[Row]:

@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.errors import InvalidPatch, InvalidRequest
+from cluster.errors import InvalidPatch, InvalidRequest, TooLarge
 from cluster.ids import ShardId
 from cluster.node.admin import documents
 from cluster.node.admin.context import AdminContext, EpochsRead
@@ -57,6 +57,21 @@ async def test_a_page_of_history_reads_only_what_it_shows(monkeypatch: pytest.Mo
     pages = [await documents.read_history(context_of(node), request(1, first, 100)) for first in range(1, 601, 100)]
     assert [each["position"]["index"] for page in pages for each in page["commands"]] == list(range(1, 601))
     assert len(decoded) <= node.core.replicas[ShardId(1)].raft.last_index + len(pages)
+
+
+async def test_a_page_that_cannot_fit_is_refused_before_the_rest_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(shards=1)
+    client = world.start("a")
+    for _ in range(10):
+        assert client.insist(Kind.SEND, "a", "add", {"amount": 1}).failure is None
+    context, decoded = context_of(world.leader("a")), []
+    fitting = (await documents.read_history(context, request(1, 1, 3)))["commands"]
+    monkeypatch.setattr(documents, "PAGE_BYTES_MAX", sum(len(each["payload"]) + len(each["answer"]) for each in fitting))
+    assert (await documents.read_history(context, request(1, 1, 3)))["commands"] == fitting
+    monkeypatch.setattr(documents, "decode_row", lambda body: decoded.append(body) or decode_row(body))
+    with pytest.raises(TooLarge, match="set `limit` to 3"):
+        await documents.read_history(context, request(1, 1, 100))
+    assert len(decoded) == 4
 
 
 async def test_epochs_are_looked_up_once_for_all_pages(monkeypatch: pytest.MonkeyPatch) -> None:
