@@ -21,7 +21,7 @@ def memory_bytes_max(cache_bytes_max: int) -> int:
 
 
 def disk_bytes_max(*, state_bytes: int, history_bytes: int, file_bytes: int) -> int:
-    """Return the peak size of a node's data directory with default settings.
+    """Return the peak size of a node's data directory with default settings. docs/sizes.md lists what needs more.
 
     Each argument is an uncompressed total over the shards of which the node has a replica. If the cluster has no more nodes
     than `replication_factor`, that is all shards.
@@ -30,6 +30,7 @@ def disk_bytes_max(*, state_bytes: int, history_bytes: int, file_bytes: int) -> 
     and for each of its sessions. Count a document at the largest size that it has had.
     history_bytes: the messages, creation requests, imports and repairs that the histories retain, as JSON with their results,
     plus 100 bytes for each. Without `history_days`, that is all that were ever sent, including those that a handler rejected.
-    file_bytes: the uploaded files and deployed code. Count each distinct content once, even if no document references it.
+    With it, add twice the state of each document whose history was truncated.
+    file_bytes: the uploaded files and deployed code. Count each distinct content that was ever uploaded once.
     """
     return DISK_BASE_BYTES + STATE_COPIES * state_bytes + DATA_COPIES * (history_bytes + file_bytes)

@@ -75,7 +75,7 @@ SCRUB_PAUSE_MS: Final = 60_000.0
 SHRINK_PAUSE_MS: Final = 3_600_000.0
 """The interval at which all families are flushed, and small ones are compacted if they contain deletions."""
 SMALL_FAMILY_BYTES: Final = 64 * MIB
-"""The largest family that is compacted at that interval, which bounds the cost."""
+"""The largest family that is compacted at that interval, which bounds the cost. The Raft logs have their own bound."""
 RECOVERY_PAUSE_MS: Final = 1_000.0
 """The minimum interval between recoveries, which block the node. A disk may report space that this user cannot use."""
 RECOVERY_SLACK_BYTES: Final = 2 * MIB
@@ -548,13 +548,13 @@ class RocksEngine:
             self._compact(family, self._deleted(family))
 
     def _shrink(self) -> None:
-        """Release the memtables, the write-ahead logs and the deleted data of small families.
+        """Release the memtables, the write-ahead logs and the deleted data of the Raft logs and of small families.
 
         RocksDB does that only in response to further writes, so a quiet node would keep the size of its last peak.
         """
         for family in Family:
             deleted = self._deleted(family)
-            if deleted and self._is_small(family):
+            if deleted and (family is Family.LOG or self._is_small(family)):
                 starts, ends = zip(*deleted, strict=True)
                 self._compact(family, [(min(starts), max(ends))], rewrite=True)
 

@@ -226,23 +226,36 @@ class TestScrub:
         engine.close()
         assert not [file for kind in ("*.sst", "*.log") for file in tmp_path.glob(kind) if key in file.read_bytes()]
 
-    @pytest.mark.parametrize("is_small", [True, False])
-    def test_a_quiet_node_shrinks(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_small: bool) -> None:
+    @pytest.mark.parametrize(
+        ("family", "is_small", "shrinks"),
+        [(Family.RECORDS, True, True), (Family.RECORDS, False, False), (Family.LOG, False, True)],
+    )
+    def test_a_quiet_node_shrinks(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, family: Family, is_small: bool, shrinks: bool
+    ) -> None:
         if not is_small:
             monkeypatch.setattr("cluster.storage.rocks.SMALL_FAMILY_BYTES", 1_000)
         engine, value, puts, deletion = RocksEngine.open(tmp_path), os.urandom(100_000), Batch(), Batch()
-        puts.put(Family.RECORDS, b"ended", value)
-        puts.put(Family.RECORDS, b"kept", b"value")
-        deletion.delete(Family.RECORDS, b"ended")
+        puts.put(family, b"ended", value)
+        puts.put(family, b"kept", b"value")
+        deletion.delete(family, b"ended")
         self.look(engine, 0.0)
         for hours, batch in enumerate((puts, deletion), 1):
             engine.write(batch)
             engine.scrub_later(Family.HISTORY, b"a", b"b")  # a pending scrub must not postpone it
             self.look(engine, hours * SHRINK_PAUSE_MS)
-        assert engine.get(Family.RECORDS, b"kept") == b"value"
+        assert engine.get(family, b"kept") == b"value"
         engine.close()
         size = sum(file.stat().st_size for kind in ("*.sst", "*.log") for file in tmp_path.glob(kind))
-        assert (size < len(value)) == is_small
+        assert (size < len(value)) == shrinks
+
+    def test_log_entries_are_compressed(self, tmp_path: Path) -> None:
+        engine, entry, batch = RocksEngine.open(tmp_path), os.urandom(1_000) * 500, Batch()
+        batch.put(Family.LOG, b"entry", entry)
+        engine.write(batch)
+        engine.flush()
+        engine.close()
+        assert 0 < sum(file.stat().st_size for file in tmp_path.glob("*.sst")) < len(entry) // 10
 
     async def test_files_that_are_erased_meanwhile_wait_for_the_next_time(self, tmp_path: Path) -> None:
         engine = RocksEngine.open(tmp_path)

@@ -209,6 +209,17 @@ def test_records_that_keep_the_log_from_being_cut_are_written() -> None:
     assert parts.cache.oldest_unsaved() == 4
 
 
+def test_one_truncation_writes_only_the_oldest_checkpoints_that_fit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.shard.persistence.cache.TRUNCATION_BYTES_MAX", 1)
+    parts = Parts()
+    for key in "ab":
+        parts.apply(parts.create(key))
+    for key in "ba":
+        parts.apply(parts.add(key, 1))
+    parts.cache.save_older_than(LogIndex(4), Batch())
+    assert parts.cache.oldest_unsaved() == 4
+
+
 def test_a_name_without_a_document_leaves_no_trace() -> None:
     parts = Parts()
     assert parts.cache.find("tally", "nothing") is None
