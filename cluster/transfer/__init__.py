@@ -6,6 +6,7 @@ calls         admin calls with retries, and the report of a transfer
 exporting     writes an export
 importing     imports an export
 deployments   exports the code of a space, and deploys it again
+settings      exports the settings of a space, and applies them again
 batches       sends documents to the cluster in batches
 text_input    detects the encoding of an input file
 rows          reads the rows of a user's CSV or JSON Lines file

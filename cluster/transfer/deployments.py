@@ -13,8 +13,9 @@ from typing import Any, TextIO
 from cluster.command_errors import Refused
 from cluster.errors import CodeMissing, UnknownSpace
 from cluster.shard.model.deployments import Plan
-from cluster.transfer.calls import Admin, Backoff, insist
+from cluster.transfer.calls import Admin, Backoff, Report, insist
 from cluster.transfer.export_file import Code, Deployment, Record, Space, Summary, records_of
+from cluster.transfer.settings import apply_settings, settings_of
 
 
 def timeline_of(shown: Any) -> list[Deployment]:
@@ -40,7 +41,8 @@ async def code_records(admin: Admin, space: str, used: set[str]) -> AsyncIterato
     needed = _needed(timeline_of(shown), used)
     for code in dict.fromkeys(each.code for each in needed):
         yield Code(code, (await insist(admin, "GetBundle", code_hash=bytes.fromhex(code))).bundle)
-    yield Space(needed, dict(sorted(shown.settings.items())))
+    others = {name: value for name, value in (await settings_of(admin, space)).items() if name not in shown.settings}
+    yield Space(needed, dict(sorted(shown.settings.items())), others)
 
 
 def _needed(timeline: list[Deployment], used: set[str]) -> list[Deployment]:
@@ -53,18 +55,17 @@ def _needed(timeline: list[Deployment], used: set[str]) -> list[Deployment]:
     return timeline
 
 
-async def prepare_space(admin: Admin, space: str, text: TextIO, summary: Summary, *, dry_run: bool) -> None:
+async def prepare_space(admin: Admin, space: str, text: TextIO, summary: Summary, report: Report, *, dry_run: bool) -> None:
     """Give a space the code and settings of an export, resuming an earlier attempt. Raises Refused if it has other code."""
-    wanted = summary.space.deployments
+    wanted, settings = summary.space.deployments, summary.space.settings | summary.space.operator_settings
     try:
         empty = await _is_empty(admin, space)
-        shown = await insist(admin, "GetSpace", space=space)
-        present, configured = [each.code for each in timeline_of(shown)], set(shown.settings)
+        present = [each.code for each in timeline_of(await insist(admin, "GetSpace", space=space))]
     except UnknownSpace as error:
         if error.details.get("deleted"):
             why = f"space {space} was deleted, and its name cannot be reused"
             raise Refused(why, next_step="import under another name", reason=error.reason) from None
-        empty, present, configured = True, [], set()
+        empty, present = True, []
     if not empty or present != [each.code for each in wanted[: len(present)]]:
         if not summary.used <= set(present):
             raise Refused(
@@ -72,12 +73,10 @@ async def prepare_space(admin: Admin, space: str, text: TextIO, summary: Summary
                 next_step="import into a new space, and deploy newer code afterward",
                 reason="OTHER_CODE",
             )
-        return
-    if dry_run:
-        return
-    await _deploy(admin, space, text, wanted, len(present))
-    if settings := {name: value for name, value in summary.space.settings.items() if name not in configured}:
-        await insist(admin, "ConfigureSpace", space=space, settings=settings, reason="import")
+        await apply_settings(admin, space, settings, report, is_new=False)
+    elif not dry_run:
+        await _deploy(admin, space, text, wanted, len(present))
+        await apply_settings(admin, space, settings, report, is_new=True)
 
 
 async def _is_empty(admin: Admin, space: str) -> bool:

@@ -35,7 +35,7 @@ async def import_export(
     entropy: Callable[[int], bytes] = os.urandom,
 ) -> None:
     """Import an export for which `verify` returned `summary`. Raises CommandFailed or ClusterError."""
-    await prepare_space(admin, space, text, summary, dry_run=dry_run)
+    await prepare_space(admin, space, text, summary, report, dry_run=dry_run)
     batches = Batches(admin, space, report, dry_run=dry_run)
 
     async def import_with_files(line: int, document: Imported, chunks: IO[bytes]) -> None:
