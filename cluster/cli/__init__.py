@@ -74,6 +74,7 @@ in GROUP_TOPIC.py. Modules are imported when one of their commands is used.
     space_explain.py       `moot space explain`
     space_schema.py        `moot space schema`
     space_transfer.py      `moot space export`, `import`
+    space_restore.py       `moot space restore`
     space_fork.py          `moot space fork`
     space_settings.py      `moot space settings`
     space_usage.py         `moot space usage`, `fund`

@@ -49,6 +49,7 @@ COMMANDS: Final[dict[str, Listed | Group]] = {
             "space_feed": "feed",
             "space_deploy": "deploy rollback retry",
             "space_editions": "check",
+            "space_restore": "restore",
             "space_restore_code": "restore-code",
             "space_restore_fields": "restore-fields",
             "space_explain": "explain",

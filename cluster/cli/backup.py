@@ -156,7 +156,7 @@ def restore(
     from cluster.restore.restore import plan_restore
 
     check_node(node_id)
-    at_ms = _moment_ms(at) if at else math.inf
+    at_ms = moment_ms(at) if at else math.inf
     check_empty(directory)
     place = ArchivePlace(store, machine, key_file)
     cluster = place.chosen(cluster)
@@ -245,7 +245,7 @@ def _planned(archive: Archive) -> tuple[Catalog, Plan | None]:
     return plan.catalog, plan
 
 
-def _moment_ms(text: str) -> float:
+def moment_ms(text: str) -> float:
     """Parse an ISO 8601 time into Unix milliseconds. Raises CommandFailed."""
     try:
         found = datetime.fromisoformat(text.strip())

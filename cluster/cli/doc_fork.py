@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from cluster.cli.doc import place
-from cluster.cli.doc_history import Source, reading, state_of, write_export
+from cluster.cli.doc_history import Source, reading, state_of, warn, write_export
 from cluster.cli.doc_past import Epoch, Viewer, principal_named
 from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, document_of
 from cluster.command_errors import WrongUsage
 from cluster.ids import DocumentId, Position
+from cluster.overview.calls import Place
+from cluster.overview.history import exported_state
 from cluster.overview.words import counted
 from cluster.replay.timeline import at as position_at
-from cluster.replay.timeline import cut, end, seen_by
+from cluster.replay.timeline import cut, seen_by
+from cluster.transfer.restoring import Restorer, Snapshot
 
 
 @changing("moot doc read {to}")
@@ -55,7 +59,9 @@ def fork(
         forked, left_out = (forked, []) if who is None else seen_by(forked, who)
     told: dict[str, Any]
     if target is not None:
-        made = _made(cluster, target, forked, viewer or "")
+        snapshot = _snapshot_at(forked)._replace(seen_by=viewer or "")
+        made = cluster.call(lambda client: Restorer(client.admin).create(target, snapshot)).position
+        assert made is not None, "a real run has a position"
         told = {"to": str(target), "made": place(made)}
         text = f"{target} begins at {made} as {forked['document']} was"
     else:
@@ -73,17 +79,13 @@ def fork(
         say(f"these fields were only partly visible and are omitted: {', '.join(left_out)}", "yellow")
 
 
-def _made(cluster: Cluster, target: DocumentId, forked: dict[str, Any], seen_as: str) -> Position:
-    """Create a document from the final state of a history."""
-    live = end(forked)
-    assert live.instance is not None, "a document is forked where it existed"
-    answer = cluster.ask(
-        "ForkDocument",
-        document={"space": target.space, "key": target.key},
-        source=forked["document"],
-        position=place(live.position),
-        seen_by=seen_as,
-        code_hash=live.code_hash,
-        state=live.instance.dump(),
-    )
-    return Position(answer.position.epoch, answer.position.index)
+def _snapshot_at(exported: dict[str, Any], index: int = 0, epoch: int = 0) -> Snapshot:
+    with reading():
+        position, instance = position_at(exported, index, epoch)
+    return Snapshot(DocumentId.parse(exported["document"]), position, instance.code_hash, instance.dump())
+
+
+async def earlier_snapshot(places: Sequence[Place], document: DocumentId, position: Position) -> Snapshot:
+    """Replay a document's history up to a position, where epoch 0 means the last one. Raises UnknownDocument."""
+    exported = await exported_state(places, document, (position.epoch, position.index), warn)
+    return _snapshot_at(exported, position.index, position.epoch)

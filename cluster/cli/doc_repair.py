@@ -6,30 +6,28 @@ Each operation is one command in the document's history.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from cluster.cli.doc import Address, place, position_of
-from cluster.cli.doc_history import Source, reading, state_of, warn
+from cluster.cli.doc_fork import earlier_snapshot
+from cluster.cli.doc_history import Source, reading, state_of
 from cluster.cli.doc_past import show_patch
 from cluster.cli.output import changing, if_json, say
 from cluster.cli.reach import Cluster, Who, document_of, run
+from cluster.client import Client
 from cluster.command_errors import CommandFailed, Exit, WrongUsage
-from cluster.documents.deploy.loader import BundleLoader
-from cluster.documents.state.patch import same
 from cluster.errors import ClusterError
 from cluster.ids import DocumentId, Position, Principal
 from cluster.local.connections import principal_of
-from cluster.overview.calls import Place, ask_one
+from cluster.overview.calls import ask_one
 from cluster.overview.gateways import gateways
-from cluster.overview.history import current_record, exported_state, holder_of
 from cluster.overview.words import counted
-from cluster.replay.timeline import at as position_at
 from cluster.replay.timeline import repaired
 from cluster.text_files import json_of
+from cluster.transfer.restoring import Restorer, Result, current_snapshot
 
 Patch = list[dict[str, Any]]
 
@@ -65,8 +63,8 @@ def repair(
     document code runs, but types and limits are checked as for a handler.
 
     Instead of --patch, you can pass --back-to, which resets the fields to their values at an earlier position, or --like, which
-    copies them from another document. Both leave alarms and asks unchanged, as well as any field that only one of the two
-    states has.
+    copies them from another document. Both work for states of any size, including their files. They leave alarms and asks
+    unchanged, as well as any field that only one of the two states has. --back-to creates a deleted document again.
 
     With --dry-run and --patch, you can pass a file written by `moot doc log --export` instead of a document.
 
@@ -88,17 +86,29 @@ def repair(
         _tried(source, tried, principal_of(who), cluster)
         return
     target = document_of(source)
-    order = {"reason": reason, "thaw": thaw, "expected": place(expected) if expected is not None else None}
     if like or back_to:
         model = document_of(like) if like else position_of(back_to if "." in back_to else f"0.{back_to}")
-        position, operations = run(_changes_to(model, cluster.places, target))
+
+        async def restore(client: Client) -> Result:
+            restorer = Restorer(client.admin, reason, thaw, dry_run)
+            if isinstance(model, DocumentId):
+                return await restorer.replace(target, await current_snapshot(client.admin, model), expected)
+            snapshot = await earlier_snapshot(cluster.places, target, model)
+            return await (restorer.replace(target, snapshot, expected) if expected else restorer.put_back(target, snapshot))
+
+        result = cluster.call(restore, who)
+        if result.position is None:
+            if_json({"document": str(target), "dry_run": True, "created": True})
+            say(f"{target} was deleted, and would be created again; nothing was changed", "dim")
+            return
+        position, operations = result.position, result.patch
         if dry_run:
             _say_tried(str(target), position, operations)
             return
-        if operations or thaw:
-            position = _repaired(cluster, target, operations, order, who)
     else:
-        position = _repaired(cluster, target, operations, order, who)
+        order = {"reason": reason, "thaw": thaw, "expected": place(expected) if expected is not None else None}
+        answer = cluster.ask("RepairDocument", who, document=target._asdict(), patch=json.dumps(operations).encode(), **order)
+        position = Position(answer.position.epoch, answer.position.index)
     if_json({"document": str(target), "position": place(position), "operations": len(operations), "thawed": thaw})
     say(f"{target} repaired at {position}", hint=f"moot doc log {target} --from {position.index}")
 
@@ -133,44 +143,6 @@ def _say_tried(document: str, position: Position, changes: Patch) -> None:
     if_json({"document": document, "position": place(position), "dry_run": True, "patch": changes})
     say(f"{document} at {position} would change in {counted(len(changes), 'place')}; nothing was changed", "dim")
     show_patch(changes)
-
-
-async def _changes_to(model: DocumentId | Position, places: Sequence[Place], target: DocumentId) -> tuple[Position, Patch]:
-    """Return the position of a document, and the patch that gives it the state of another document or an earlier position."""
-    if isinstance(model, Position):
-        wanted = await _earlier_state(places, target, model)
-    else:
-        _, wanted = await _state(places, model)
-    position, now = await _state(places, target)
-    changed = [name for name in now if name in wanted and not same(now[name], wanted[name])]
-    return position, [{"op": "replace", "path": f"/{name}", "value": wanted[name]} for name in changed]
-
-
-async def _state(places: Sequence[Place], document: DocumentId) -> tuple[Position, dict[str, Any]]:
-    """Return the position and all declared fields of a document, including private ones. Raises UnknownDocument."""
-    ask = await holder_of(places, document)
-    record = await current_record(ask, document)
-    program = BundleLoader().load((await ask("GetBundle", code_hash=record.code_hash)).bundle)
-    return Position(record.epoch, record.index), _declared(program.load(document, record.state).state())
-
-
-async def _earlier_state(places: Sequence[Place], document: DocumentId, position: Position) -> dict[str, Any]:
-    """Return the declared fields of a document at an earlier position. Raises UnknownDocument."""
-    exported = await exported_state(places, document, (position.epoch, position.index), warn)
-    with reading():
-        _, instance = position_at(exported, position.index, position.epoch)
-    return _declared(instance.state())
-
-
-def _declared(state: dict[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in state.items() if not name.startswith("-")}
-
-
-def _repaired(cluster: Cluster, target: DocumentId, operations: Patch, order: dict[str, Any], who: str) -> Position:
-    """Submit a repair. `order` holds the remaining request fields."""
-    named = {"space": target.space, "key": target.key}
-    answer = cluster.ask("RepairDocument", who, document=named, patch=json.dumps(operations).encode(), **order)
-    return Position(answer.position.epoch, answer.position.index)
 
 
 @changing("moot doc inspect {document}")

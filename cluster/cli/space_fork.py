@@ -24,18 +24,19 @@ from cluster.command_errors import Exit, Refused
 from cluster.errors import (
     ClusterError,
     DocumentExists,
+    FileGone,
     InvalidRequest,
     OutcomeUnknown,
     RetryableError,
     TooLarge,
     UnknownSpace,
 )
+from cluster.ids import DocumentId, Position
 from cluster.local.connections import NamedCluster, way_of_node
 from cluster.overview.words import counted
 from cluster.shard.model.document import DocumentCheckpoint, decode_record
+from cluster.transfer.restoring import AT_ONCE, Restorer, Snapshot
 
-AT_ONCE: Final = 8
-"""The number of documents copied concurrently. It is low to leave capacity for the cluster's clients."""
 PAGE: Final = 1_000
 ATTEMPTS: Final = 30
 PAUSE_S: Final = 1.0
@@ -64,8 +65,7 @@ def fork(
     and open asks are not dispatched.
 
     Documents that already exist in the target space are left unchanged, so you can repeat the command after an interruption. To
-    recover deleted documents, pass the same space as both NAME and NEW. This works only if the space still has the code that it
-    had at the restored point in time.
+    put documents back under their own keys, use `moot space restore`.
 
     Exit codes: 0 all documents were copied. 1 some were skipped (the reasons are printed). 2 not a node's data directory. 3 no
     node is reachable. 4 the target space has different code, nothing changed. 5 outcome unknown: retry.
@@ -157,19 +157,12 @@ async def _copied(past: Client, present: Client, name: str, to: str, key: str, c
     record = await used_record(past, name, key, codes)
     if record.code_hash not in codes:
         return "it has older code, because it is frozen or its upgrade failed"
+    snapshot = Snapshot(DocumentId(name, key), Position(record.epoch, record.index), record.code_hash, record.state, past.admin)
     try:
-        await ask_patiently(
-            present,
-            "ForkDocument",
-            document={"space": to, "key": key},
-            source=f"{name}/{key}",
-            position={"epoch": record.epoch, "index": record.index},
-            code_hash=record.code_hash,
-            state=record.state,
-        )
+        await Restorer(present.admin).create(DocumentId(to, key), snapshot)
     except DocumentExists:
         return ""
-    except (InvalidRequest, TooLarge) as error:
+    except (FileGone, InvalidRequest, TooLarge) as error:
         return error.message
     return ""
 

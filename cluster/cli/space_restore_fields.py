@@ -15,7 +15,7 @@ from typing import Any, Final
 from cluster.cli.output import changing, if_json, progress, say, styled
 from cluster.cli.reach import Cluster, Who, run
 from cluster.cli.space import SpaceName, checked_space
-from cluster.cli.space_fork import AT_ONCE, PAGE, ask_patiently, in_use, standing_in, used_record
+from cluster.cli.space_fork import PAGE, ask_patiently, in_use, standing_in, used_record
 from cluster.client import Client
 from cluster.command_errors import Exit
 from cluster.documents.deploy.loader import BundleLoader
@@ -28,6 +28,7 @@ from cluster.overview.gateways import gateways
 from cluster.overview.history import best_export
 from cluster.overview.words import counted
 from cluster.replay.regained import regained
+from cluster.transfer.restoring import AT_ONCE
 
 ATTEMPTS: Final = 10
 """The maximum number of attempts for a document that is modified concurrently."""

@@ -75,6 +75,8 @@ REPAIR_CHANNEL = "-repair"
 
 The payload holds the patch, the reason and the expected position (see execution/repairs.py).
 """
+RESTORE_CHANNEL = "-restore"
+"""Marks the request for a repair that carries a whole state. The command is logged on REPAIR_CHANNEL."""
 THAW_CHANNEL = "-thaw"
 """Replaces the document with the checkpoint of the replica that an operator chose. The payload holds the checkpoint."""
 HEAL_CHANNEL = "-heal"

@@ -32,8 +32,8 @@ NODE_METADATA: Final = "moot-node"
 """The metadata key that routes a call to a node that the caller cannot reach directly. Releases up to 0.1.0 ignore it."""
 PIECE: Final = 1_000
 """How many rows of a response are converted per event-loop iteration."""
-REQUEST_BYTES_MAX: Final = dict.fromkeys(("AppendArchived", "InstallArchived"), 32 * 1024 * 1024)
-"""The methods with a higher size limit. A recovery must be able to send any log entry or checkpoint, and those of the largest
+REQUEST_BYTES_MAX: Final = dict.fromkeys(("AppendArchived", "InstallArchived", "RestoreDocument"), 48 * 1024 * 1024)
+"""The methods with a higher size limit. They must be able to send any state, log entry or checkpoint, and those of the largest
 documents exceed the usual limit."""
 
 

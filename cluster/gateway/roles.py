@@ -82,6 +82,7 @@ NEEDS: Final = {
     "ImportDocuments": Needs.OWNER,
     "ImportFile": Needs.OWNER,
     "ForkDocument": Needs.OWNER,
+    "RestoreDocument": Needs.OWNER,
     "EraseDocument": Needs.OWNER,
     "ListHalted": Needs.OBSERVER,
     "ListDivergences": Needs.OBSERVER,

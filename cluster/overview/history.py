@@ -244,6 +244,26 @@ async def list_commands(
     return await _most_complete(await gateways(addresses), target, read)
 
 
+async def position_at_time(addresses: Sequence[Place], target: DocumentId, time_ms: float) -> Position | None:
+    """Return a document's position at a time, or None if it was created later. Raises HistoryTrimmed or HistoryGap."""
+    epoch, count = 0, 1
+    while True:
+        listing = await list_commands(addresses, target, epoch, 0, 0, count)
+        if earlier := [position_of(row) for row in listing.rows if row["time_ms"] <= time_ms]:
+            following = Position(earlier[-1].epoch, earlier[-1].index + 1)
+            if gap := next((each for each in listing.gaps if each.first == following), None):
+                raise gap.error(target)
+            return earlier[-1]
+        if len(listing.rows) == count:
+            count *= PAGE
+        elif older := [each for each in listing.answer.epochs if each < (epoch or max(listing.answer.epochs))]:
+            epoch = max(older)
+        elif listing.rows and begins(listing.rows[0]):
+            return None
+        else:
+            raise HistoryTrimmed(f"the retained history of {target} does not reach back to that time")
+
+
 # -- exporting -------------------------------------------------------------------------------------------------------
 
 Warn = Callable[[str], None]

@@ -42,7 +42,7 @@ from cluster.documents.runtime import (
 from cluster.errors import ClusterError, InvalidRequest
 from cluster.ids import MOOT_AUTHORITY, DocumentId, Principal
 from cluster.replay.verify import concerns_memory, run_again
-from cluster.shard.apply.kinds import KINDS, Trait, kinds_with
+from cluster.shard.apply.kinds import KINDS, Trait, copied_state, kinds_with
 from cluster.shard.apply.run import Run
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.entries import CommandKind, LogCommand
@@ -227,7 +227,7 @@ class _Run:
         if kind is CommandKind.UPGRADE:
             self._apart |= self._run_old(past).code is Code.OK
             return
-        if kind in _BRINGS_STATE:  # the new code upgrades that state first
+        if kind in _BRINGS_STATE or copied_state(kind, past.payload):  # the new code upgrades that state first
             self._run_old(past)
             self._upgrade_new(past)  # `finish` reports a failure
             return

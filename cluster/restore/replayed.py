@@ -10,8 +10,9 @@ from cluster.documents.runtime import ERASE_CHANNEL, HEAL_CHANNEL
 from cluster.documents.state.blob import uploads_in
 from cluster.ids import DocumentId, LogIndex
 from cluster.raft.messages import Run
-from cluster.shard.apply import forks, imports
+from cluster.shard.apply import imports
 from cluster.shard.apply.erasures import order_of
+from cluster.shard.apply.kinds import copied_state
 from cluster.shard.model.entries import SPLIT_MARK, CommandKind, decode_entry
 
 _HEAL_MARK = HEAL_CHANNEL.encode()
@@ -69,5 +70,5 @@ def files_in(run: Run) -> Iterator[str]:
                     yield from [hash for hash, _, _ in uploads_in(command.payload)]
                 elif command.kind == CommandKind.IMPORT:
                     yield from files_of(imports.order_of(command.payload).state)
-                elif command.kind == CommandKind.FORK:
-                    yield from files_of(forks.order_of(command.payload).state)
+                else:
+                    yield from files_of(copied_state(command.kind, command.payload))

@@ -150,6 +150,9 @@ class Operation(Struct, array_like=True, gc=False):
     # 0.5 send 0 and ignore it.
     hops = cast(int, _Alias("credit"))
 
+    # REPAIR, FORK: 1 if the leader only checks the command, and never logs it. It requires log version 5.
+    dry_run = cast(int, _Alias("credit"))
+
     # READ, WATCH, ARGUMENTS: the arguments of views and windows, or empty. WATCH, ARGUMENTS: their version.
     arguments = cast(bytes, _Alias("payload"))
     version = cast(int, _Alias("sequence"))

@@ -7,6 +7,7 @@ exporting     writes an export
 importing     imports an export
 deployments   exports the code of a space, and deploys it again
 settings      exports the settings of a space, and applies them again
+restoring     writes whole states into documents, for forks and restores
 batches       sends documents to the cluster in batches
 text_input    detects the encoding of an input file
 rows          reads the rows of a user's CSV or JSON Lines file

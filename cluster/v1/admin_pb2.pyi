@@ -5191,6 +5191,108 @@ class ForkDocumentResponse(_message.Message):
 Global___ForkDocumentResponse: _TypeAlias = ForkDocumentResponse  # noqa: Y015
 
 @_typing.final
+class RestoreDocumentRequest(_message.Message):
+    """Request message for `AdminService.RestoreDocument`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DOCUMENT_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    CODE_HASH_FIELD_NUMBER: _builtins.int
+    IDEMPOTENCY_KEY_FIELD_NUMBER: _builtins.int
+    DRY_RUN_FIELD_NUMBER: _builtins.int
+    CREATE_FIELD_NUMBER: _builtins.int
+    SOURCE_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    SEEN_BY_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    EXPECTED_FIELD_NUMBER: _builtins.int
+    THAW_FIELD_NUMBER: _builtins.int
+    KEPT_FIELDS_FIELD_NUMBER: _builtins.int
+    state: _builtins.bytes
+    """The state, as in `ExportedDocument`. Its alarms, asks and other pending work are ignored."""
+    code_hash: _builtins.bytes
+    """The hash of the bundle that the state belongs to."""
+    idempotency_key: _builtins.bytes
+    """16 random bytes. A retry with the same key does not run again."""
+    dry_run: _builtins.bool
+    """If true, the shard's leader validates the request and fetches the files, but does not write the state."""
+    create: _builtins.bool
+    """Whether to create the document. Otherwise it must exist."""
+    source: _builtins.str
+    """With `create`: as in `ForkDocumentRequest`."""
+    seen_by: _builtins.str
+    """With `create`: as in `ForkDocumentRequest`."""
+    reason: _builtins.str
+    """Without `create`: as in `RepairDocumentRequest`."""
+    thaw: _builtins.bool
+    """Without `create`: as in `RepairDocumentRequest`."""
+    @_builtins.property
+    def document(self) -> _documents_pb2.Document:
+        """The document to write."""
+
+    @_builtins.property
+    def position(self) -> _documents_pb2.Position:
+        """With `create`: as in `ForkDocumentRequest`."""
+
+    @_builtins.property
+    def expected(self) -> _documents_pb2.Position:
+        """Without `create`: as in `RepairDocumentRequest`."""
+
+    @_builtins.property
+    def kept_fields(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Without `create`: the fields that keep their current values."""
+
+    def __init__(
+        self,
+        *,
+        document: _documents_pb2.Document | None = ...,
+        state: _builtins.bytes = ...,
+        code_hash: _builtins.bytes = ...,
+        idempotency_key: _builtins.bytes = ...,
+        dry_run: _builtins.bool = ...,
+        create: _builtins.bool = ...,
+        source: _builtins.str = ...,
+        position: _documents_pb2.Position | None = ...,
+        seen_by: _builtins.str = ...,
+        reason: _builtins.str = ...,
+        expected: _documents_pb2.Position | None = ...,
+        thaw: _builtins.bool = ...,
+        kept_fields: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["document", b"document", "expected", b"expected", "position", b"position"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code_hash", b"code_hash", "create", b"create", "document", b"document", "dry_run", b"dry_run", "expected", b"expected", "idempotency_key", b"idempotency_key", "kept_fields", b"kept_fields", "position", b"position", "reason", b"reason", "seen_by", b"seen_by", "source", b"source", "state", b"state", "thaw", b"thaw"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RestoreDocumentRequest: _TypeAlias = RestoreDocumentRequest  # noqa: Y015
+
+@_typing.final
+class RestoreDocumentResponse(_message.Message):
+    """Response message for `AdminService.RestoreDocument`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POSITION_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def position(self) -> _documents_pb2.Position:
+        """The position of the command. Unset after a dry run."""
+
+    def __init__(
+        self,
+        *,
+        position: _documents_pb2.Position | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RestoreDocumentResponse: _TypeAlias = RestoreDocumentResponse  # noqa: Y015
+
+@_typing.final
 class EraseDocumentRequest(_message.Message):
     """Request message for `AdminService.EraseDocument`."""
 

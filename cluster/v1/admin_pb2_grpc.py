@@ -290,6 +290,11 @@ class AdminServiceStub:
                 request_serializer=cluster_dot_v1_dot_admin__pb2.ForkDocumentRequest.SerializeToString,
                 response_deserializer=cluster_dot_v1_dot_admin__pb2.ForkDocumentResponse.FromString,
                 _registered_method=True)
+        self.RestoreDocument = channel.unary_unary(
+                '/cluster.v1.AdminService/RestoreDocument',
+                request_serializer=cluster_dot_v1_dot_admin__pb2.RestoreDocumentRequest.SerializeToString,
+                response_deserializer=cluster_dot_v1_dot_admin__pb2.RestoreDocumentResponse.FromString,
+                _registered_method=True)
         self.EraseDocument = channel.unary_unary(
                 '/cluster.v1.AdminService/EraseDocument',
                 request_serializer=cluster_dot_v1_dot_admin__pb2.EraseDocumentRequest.SerializeToString,
@@ -795,8 +800,19 @@ class AdminServiceServicer:
     def ForkDocument(self, request, context):
         """Creates a document from a past state of another document, as one command. The constructor and the gate do not run, and the
         alarms and asks in the copied state stay inactive. Returns ALREADY_EXISTS if the key is in use. Returns INVALID_ARGUMENT
-        with reason TOO_LARGE if the state exceeds 2 MiB, or with reason INVALID_REQUEST if, for example, the code of the source
+        with reason TOO_LARGE if the state exceeds 8 MiB, or with reason INVALID_REQUEST if, for example, the code of the source
         document was never deployed to the target space.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RestoreDocument(self, request, context):
+        """Writes a whole state of any legal size into a document, as one command. It replaces the fields of an existing document like
+        `RepairDocument`, or creates the document like `ForkDocument`, and returns the same errors. The reason POSITION_MOVED also
+        means that the document does not run the state's code. The state's large files are fetched from other nodes or the archive;
+        the reason FILE_GONE means that one must first be uploaded with `ImportFile`. While the cluster may contain nodes of a
+        release before 0.5, anything but a real creation returns INVALID_ARGUMENT.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1186,6 +1202,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.ForkDocument,
                     request_deserializer=cluster_dot_v1_dot_admin__pb2.ForkDocumentRequest.FromString,
                     response_serializer=cluster_dot_v1_dot_admin__pb2.ForkDocumentResponse.SerializeToString,
+            ),
+            'RestoreDocument': grpc.unary_unary_rpc_method_handler(
+                    servicer.RestoreDocument,
+                    request_deserializer=cluster_dot_v1_dot_admin__pb2.RestoreDocumentRequest.FromString,
+                    response_serializer=cluster_dot_v1_dot_admin__pb2.RestoreDocumentResponse.SerializeToString,
             ),
             'EraseDocument': grpc.unary_unary_rpc_method_handler(
                     servicer.EraseDocument,
@@ -2646,6 +2667,33 @@ class AdminService:
             '/cluster.v1.AdminService/ForkDocument',
             cluster_dot_v1_dot_admin__pb2.ForkDocumentRequest.SerializeToString,
             cluster_dot_v1_dot_admin__pb2.ForkDocumentResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RestoreDocument(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/cluster.v1.AdminService/RestoreDocument',
+            cluster_dot_v1_dot_admin__pb2.RestoreDocumentRequest.SerializeToString,
+            cluster_dot_v1_dot_admin__pb2.RestoreDocumentResponse.FromString,
             options,
             channel_credentials,
             insecure,

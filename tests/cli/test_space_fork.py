@@ -1,4 +1,4 @@
-"""Tests that `moot space fork` copies documents from a restored node, and that `moot doc repair --like` adopts their state."""
+"""Tests that `moot space fork` copies documents from a restored node."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ class Node(ScriptedNode):
             return {"shard": {"leader": self.name}}
         if method == "InspectDocument":
             return {"exists": True, "record": self.records[name]}
-        assert method == "ForkDocument"
+        assert method == "RestoreDocument"
         if self.refusals.get(name):
             raise self.refusals[name].pop()
         if name in self.records:
@@ -152,17 +152,3 @@ async def test_a_document_that_nobody_has_used_since_a_deployment_gets_its_code_
         )
         assert copied.json["left_out"].keys() == {"failed"}
         assert present.forks["before/idle"]["code_hash"] == code
-
-
-async def test_a_document_takes_over_the_state_of_its_copy(tmp_path: Path) -> None:
-    async with scripted("n1", kind=Node) as (node,):
-        node.put("polls/a", poll(3)[0])
-        node.put("before/a", poll(1)[0])
-        node.answers["RepairDocument"] = [{"position": {"epoch": 1, "index": 5}}]
-        command = ("doc", "repair", "polls/a", "--like", "before/a", "--reason", "undone", "--json")
-        tried = await typed(node, tmp_path, *command, "--dry-run")
-        assert "/question" not in [change["path"] for change in tried.json["patch"]]
-        assert not node.asked("RepairDocument")
-        assert (await typed(node, tmp_path, *command)).json["operations"] == len(tried.json["patch"]) > 0
-        (sent,) = node.asked("RepairDocument")
-        assert json.loads(sent["patch"]) == tried.json["patch"]

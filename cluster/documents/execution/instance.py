@@ -399,7 +399,9 @@ class DocumentInstance:
         semantics = self._program.declaration.semantics
         flows = None if self.pending is None else self.pending.flows
         stop = None if flows is None else partial(flows.stop, take_back=self.take_back, now_ms=invocation.now_ms)
-        parts = repairs.Parts(self._root, self._journal, self._blobs, stop)
+        parts = repairs.Parts(
+            self._root, self._journal, self._blobs, stop, lambda state: self._program.load(self._id, state)._root
+        )
         return repairs.write(parts, self._settings, invocation, semantics=semantics, keep=keep)
 
     def _armed_handler(self, invocation: Invocation) -> tuple[Channel | None, Invocation, Trigger]:
@@ -934,6 +936,11 @@ class DocumentInstance:
         return bool(names) and webhooks.webhook_of(str(who)) in names
 
     # State and views
+
+    @property
+    def code_hash(self) -> bytes:
+        """The hash of the code that the document runs."""
+        return self._program.code_hash
 
     def dump(self) -> bytes:
         """See runtime.Instance."""

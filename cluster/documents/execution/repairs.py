@@ -1,8 +1,8 @@
-"""Repairs: patches that an operator applies to a document's state.
+"""Repairs: an operator either patches a document's state, or restores its fields from a whole state.
 
 A repair is an ordinary command: it is atomic, it is recorded in the log and the history with its sender and reason, and viewers
 see its writes. However, it runs no author code, not even the gate. Type checks, size limits and the space's budget apply as
-they do to a handler.
+they do to a handler. A restore has no budget, because it must be possible for a document of any legal size.
 
 Invariant: a repair that does not apply to the state changes nothing, consumes no index and leaves no history entry.
 """
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from cluster.documents import canonical_json
 from cluster.documents.execution.blobs import DocumentBlobs
@@ -24,11 +24,13 @@ from cluster.documents.runaways import FAULTS, halt_for
 from cluster.documents.runtime import Invocation, Settings
 from cluster.documents.state import Changes, Journal, StateRoot
 from cluster.documents.state.operator_patch import check_operations, write_operations
-from cluster.errors import InvalidPatch, InvalidRequest, TooLarge
+from cluster.errors import InvalidPatch, InvalidRequest, StorageDamaged, TooLarge
 
 REASON_BYTES_MAX: Final = 1024
 OPERATION_STEPS: Final = 16
 """The base cost of each operation in steps, in addition to the cost of its writes."""
+RESTORE_STEPS_MAX: Final = 1 << 48
+"""A budget that no state exhausts. Steps are still counted, because they determine how much CPU time a command may use."""
 
 
 STOPPED: Final = f"/{FLOWS_FIELD}/"
@@ -39,6 +41,19 @@ def _stops(operation: dict[str, Any]) -> bool:
     return operation["op"] == "remove" and str(operation["path"]).startswith(STOPPED)
 
 
+class WholeState(Struct, frozen=True, forbid_unknown_fields=True):
+    """The state from which a repair restores a document's declared fields. Pending work, such as alarms, is not restored.
+
+    code: the hash of the code that the state belongs to and that the document must run, in hexadecimal.
+    encoded: the state in its stored form, which is base64 in JSON.
+    kept: the fields that keep their current values.
+    """
+
+    code: str
+    encoded: bytes
+    kept: tuple[str, ...]
+
+
 class RepairOrder(Struct, frozen=True, forbid_unknown_fields=True):
     """The payload of a repair command: an operator's patch and its preconditions.
 
@@ -46,12 +61,14 @@ class RepairOrder(Struct, frozen=True, forbid_unknown_fields=True):
     reason: an explanation that is recorded in the history.
     expect: the position (epoch, index) that the document must be at, or None for any.
     thaw: whether to unfreeze the document.
+    state: set for a restore, from log version 5 on.
     """
 
     patch: list[dict[str, Any]]
     reason: str
     expect: tuple[int, int] | None = None
     thaw: bool = False
+    state: WholeState | UnsetType = UNSET
 
 
 _decode_order: Final = msgspec.json.Decoder(RepairOrder).decode
@@ -90,16 +107,18 @@ class Parts(NamedTuple):
     """The components of a document that a repair modifies.
 
     stop: terminates the flow with a given ID. None if the class has no flows.
+    load: loads another state with the document's code. Raises StorageDamaged.
     """
 
     root: StateRoot
     journal: Journal
     blobs: DocumentBlobs | None
     stop: Callable[[str], None] | None
+    load: Callable[[bytes], StateRoot]
 
 
 def write(parts: Parts, settings: Settings, invocation: Invocation, *, semantics: int, keep: bool) -> Changes | None:
-    """Apply the patch of a repair.
+    """Apply a repair.
 
     semantics: the runtime version of the document's code (see meter.py).
     keep: if true, commit and return the writes. If false, do a dry run and return None.
@@ -107,10 +126,11 @@ def write(parts: Parts, settings: Settings, invocation: Invocation, *, semantics
     Raises InvalidPatch, or TooLarge at a limit of the space, and leaves the state unchanged. Raises ApplyHalted for any other
     error.
     """
-    root, journal, blobs, stop = parts
+    root, journal, blobs, stop, load = parts
     order = order_of(invocation.payload)
     patch = order.patch if stop is None else [each for each in order.patch if not _stops(each)]
-    METER.begin(settings.steps_max, settings.call_depth_max, semantics)
+    restored = {} if order.state is UNSET else _changed_fields(root, order.state, load)
+    METER.begin(settings.steps_max if order.state is UNSET else RESTORE_STEPS_MAX, settings.call_depth_max, semantics)
     journal.begin(index=invocation.index, new_id=RowIds(invocation.seed))
     size_before = journal.size
     try:
@@ -119,10 +139,15 @@ def write(parts: Parts, settings: Settings, invocation: Invocation, *, semantics
         if stop is not None and len(patch) < len(order.patch):
             for operation in filter(_stops, order.patch):
                 stop(operation["path"].removeprefix(STOPPED))
+        if order.state is not UNSET:
+            charge(len(order.state.encoded))
+        for name, value in restored.items():
+            root.set(name, root.type_of(name).admit(value))  # a copy, whose texts lack the splices of another history
         write_operations(root, patch)
         if blobs is not None:
             blobs.settle()
-        if journal.size > settings.state_bytes_max and journal.size > size_before:
+        # The leader has checked the size of a restored state. Pending work must not keep a full document from being restored.
+        if journal.size > settings.state_bytes_max and journal.size > size_before and order.state is UNSET:
             METER.exhaust("state")
         if keep:
             return journal.commit()
@@ -139,3 +164,18 @@ def write(parts: Parts, settings: Settings, invocation: Invocation, *, semantics
         if journal.active:
             journal.rollback()
     return None
+
+
+def _changed_fields(root: StateRoot, state: WholeState, load: Callable[[bytes], StateRoot]) -> dict[str, Any]:
+    """Return the values that a restore must write, by field. Raises InvalidPatch."""
+    try:
+        source = load(state.encoded)
+    except StorageDamaged as error:  # the request is invalid, and this node's storage is fine
+        raise InvalidPatch(error.message) from None
+
+    def stored(holder: StateRoot, name: str) -> bytes:
+        """Encode a field, because equal dictionaries and tables can differ in their order."""
+        return msgspec.msgpack.encode(holder.type_of(name).to_plain(holder.raw(name))) if holder.is_set(name) else b""
+
+    names = [name for name in source.names() if not name.startswith("-") and source.is_set(name) and name not in state.kept]
+    return {name: source.raw(name) for name in names if stored(source, name) != stored(root, name)}

@@ -27,7 +27,7 @@ from cluster.documents.runtime import Code, Invocation, Outcome
 from cluster.documents.state import Record
 from cluster.documents.state.node import Node, hand_out
 from cluster.documents.state.renewal import Renewal
-from cluster.errors import StorageDamaged
+from cluster.errors import InvalidRequest, StorageDamaged
 from cluster.ids import DocumentId
 
 if TYPE_CHECKING:
@@ -91,6 +91,33 @@ def upgrade(
     outcome.changes = None
     outcome.change_bytes = 0
     return instance, outcome
+
+
+def carry_over(
+    program: DocumentProgram, document: DocumentId, state: bytes, before: DocumentProgram
+) -> tuple[bytes, list[str]]:
+    """Convert a state to other code like an upgrade, but without running hooks. Raises InvalidRequest if one is needed.
+
+    Returns the converted state, and the fields for which the old state has no value.
+    """
+
+    def refuse(why: str) -> InvalidRequest:
+        return InvalidRequest(f"the state does not fit the current code of {document}: {why}; roll back the code first")
+
+    def run(hook: Callable[..., Any], record: type[Record], row: object) -> object:
+        raise refuse(f"the rows of {record.__name__} need an upgrade hook")
+
+    taken = carried(before.declaration, program.declaration, run)
+    if taken.changes:
+        raise refuse("; ".join(change.reason for change in taken.changes))
+    instance = DocumentInstance(program, document)
+    try:
+        previous = _with_new_classes(before, program).load(document, state)
+        instance.take_over(state, {name: source for name, source in taken.sources.items() if name not in taken.conversions})
+        instance.take((name, convert(previous.raw(taken.sources[name]))) for name, convert in taken.conversions.items())
+    except (StorageDamaged, TypeError, ValueError) as error:
+        raise refuse(str(error)) from None
+    return instance.dump(), [name for name in program.declaration.fields if name not in taken.sources and name[0] != "-"]
 
 
 def _with_new_classes(before: DocumentProgram, after: DocumentProgram) -> DocumentProgram:

@@ -1,4 +1,4 @@
-"""Admin operations on one document: reading its history, and inspecting, repairing, thawing, forking or erasing it.
+"""Admin operations on one document: reading its history, and inspecting, repairing, thawing, forking, restoring or erasing it.
 
 Each change is a command to the document, which this node sends on the operator's behalf.
 """
@@ -22,7 +22,8 @@ from cluster.core.lanes import FRAME_BYTES_MAX
 from cluster.core.replicas.purger import ROUND_MS
 from cluster.decoding import UNDECODABLE
 from cluster.documents.canonical_json import INTEGER_MAX
-from cluster.documents.execution.repairs import RepairOrder
+from cluster.documents.execution.repairs import RepairOrder, WholeState
+from cluster.documents.runtime import RESTORE_CHANNEL
 from cluster.errors import (
     ArchiveDamaged,
     HistoryTrimmed,
@@ -38,6 +39,7 @@ from cluster.ids import DocumentId, check_key, check_space
 from cluster.node.admin.context import AdminContext, Row, list_limit, make_durable, named_document, no_replica, wait_until
 from cluster.node.system_document import send_until_answered
 from cluster.restore.history import NOTHING_OLDER, OlderPage, read_older, read_packed
+from cluster.session.identity import IDENTITY_BYTES
 from cluster.session.operations import Kind, Operation
 from cluster.shard.apply.erasures import EraseOrder
 from cluster.shard.apply.forks import ForkOrder, deployed_code
@@ -253,13 +255,11 @@ async def checkpoint(context: AdminContext, request: Row) -> Row:
 async def repair_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.RepairDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
     document = _document_to_change(request)
-    expected = request["expected"]
     try:
         patch = msgspec.json.decode(request["patch"] or b"[]", type=list[Row])
     except UNDECODABLE as error:
         raise InvalidPatch(f"the patch is not a list of operations: {error}") from None
-    position = None if expected is None else (expected["epoch"], expected["index"])
-    order = RepairOrder(patch, request["reason"], position, request["thaw"])
+    order = RepairOrder(patch, request["reason"], _expected(request), request["thaw"])
     return await _send(context, Kind.REPAIR, document, principal, order)
 
 
@@ -277,6 +277,43 @@ async def thaw_document(context: AdminContext, request: Row, principal: str) -> 
 async def fork_document(context: AdminContext, request: Row, principal: str) -> Row:
     """AdminService.ForkDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
     document = _document_to_change(request)
+    return await _send(context, Kind.FORK, document, principal, await _fork_order(context, document, request))
+
+
+async def restore_document(context: AdminContext, request: Row, principal: str) -> Row:
+    """AdminService.RestoreDocument. Raises ClusterError; nothing is changed unless it is OutcomeUnknown."""
+    document, dry_run, key = _document_to_change(request), request["dry_run"], request["idempotency_key"]
+    if len(key) != IDENTITY_BYTES:
+        raise InvalidRequest(f"the idempotency key must be {IDENTITY_BYTES} bytes long")
+    if dry_run or not request["create"]:
+        await _check_restores(context)
+    operation = Operation(1, Kind.FORK, *document, principal)
+    operation.dry_run = int(dry_run)
+    if request["create"]:
+        operation.payload = msgspec.json.encode(await _fork_order(context, document, request))
+    else:
+        state = WholeState(request["code_hash"].hex(), request["state"], tuple(request["kept_fields"]))
+        operation.kind, operation.channel = Kind.REPAIR, RESTORE_CHANNEL
+        operation.payload = msgspec.json.encode(RepairOrder([], request["reason"], _expected(request), request["thaw"], state))
+    reply = await send_until_answered(context.ask, operation, keyed=not dry_run, entropy=lambda size: key)
+    return {} if dry_run else {"position": {"epoch": reply.epoch, "index": reply.index}}
+
+
+async def _check_restores(context: AdminContext) -> None:
+    """Raise InvalidRequest while a node may join that would not apply a restore, or would take a dry run for a real one."""
+    if not RULES[context.core.metadata.semantics].restores:
+        await context.system_document.catch_up()
+    if not RULES[context.core.metadata.semantics].restores:
+        raise InvalidRequest("cannot restore while nodes of an older release may join; run `moot node finish-upgrade` first")
+
+
+def _expected(request: Row) -> tuple[int, int] | None:
+    expected = request["expected"]
+    return None if expected is None else (expected["epoch"], expected["index"])
+
+
+async def _fork_order(context: AdminContext, document: DocumentId, request: Row) -> ForkOrder:
+    """Build the payload of a fork. Raises InvalidRequest if its code was never deployed to the document's space."""
     position = request["position"] or {"epoch": 0, "index": 0}
     place = (position["epoch"], position["index"])
     order = ForkOrder(request["source"], place, request["seen_by"], request["code_hash"].hex(), request["state"])
@@ -286,7 +323,7 @@ async def fork_document(context: AdminContext, request: Row, principal: str) -> 
         metadata.space(document.space)
         if deployed_code(order, document.space, metadata) is None:
             raise InvalidRequest(f"the code of {order.source} was never deployed to the space {document.space}")
-    return await _send(context, Kind.FORK, document, principal, order)
+    return order
 
 
 async def erase_document(context: AdminContext, request: Row, principal: str) -> Row:

@@ -113,6 +113,7 @@ METHODS_WITH_PRINCIPAL: Final[dict[str, Callable[[AdminContext, Row, str], Await
     "ExportFile": transfer.export_file,
     "ImportDocuments": transfer.import_documents,
     "ForkDocument": documents.fork_document,
+    "RestoreDocument": documents.restore_document,
     "EraseDocument": documents.erase_document,
     "RecordRecovery": recovery.record_recovery,
     "GiveUpRetiredCopies": retired_copies.give_up_retired_copies,

@@ -1,6 +1,7 @@
 """Builds each kind of command from a client operation on the leader, with the checks that depend only on the code.
 
-Checks that depend on the document's state run during apply, identically on all replicas.
+Checks that depend on the document's state run during apply, identically on all replicas. A dry run is never applied, so the
+leader makes those checks for it.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple, Protocol
 
 from cluster.documents.canonical_json import encode, parse, parse_loosely
-from cluster.documents.execution.repairs import check_order
+from cluster.documents.execution.repairs import check_order, order_of
 from cluster.documents.handlers.outbox import decode_delivery
 from cluster.documents.runtime import (
     ADDED_CHANNEL,
@@ -21,13 +22,14 @@ from cluster.documents.runtime import (
     IMPORT_CHANNEL,
     MISSING_CHANNEL,
     REPAIR_CHANNEL,
+    RESTORE_CHANNEL,
     THAW_CHANNEL,
 )
 from cluster.documents.state.spellings import readable, respelled
 from cluster.errors import InvalidPayload, UnknownDocument
 from cluster.ids import DocumentId, check_channel, check_key, check_space
 from cluster.session.operations import Operation
-from cluster.shard.apply import erasures, forks, imports, thaws
+from cluster.shard.apply import erasures, forks, imports, repairs, thaws
 from cluster.shard.model.document import LiveDocument
 from cluster.shard.model.metadata_cache import MetadataCache
 from cluster.shard.model.program_cache import ProgramCache
@@ -141,8 +143,13 @@ def delivery(leader: Leader, operation: Operation) -> Draft:
 
 def repair(leader: Leader, operation: Operation) -> Draft:
     code_hash = leader.code_of(operation)
-    settings = leader.programs.get(code_hash).settings
-    return Draft(REPAIR_CHANNEL, check_order(operation.payload, settings), code_hash)
+    program, target = leader.programs.get(code_hash), DocumentId(operation.space, operation.key)
+    if operation.channel != RESTORE_CHANNEL:
+        return Draft(REPAIR_CHANNEL, check_order(operation.payload, program.settings), code_hash)
+    if operation.dry_run:
+        repairs.check_target(leader.find(operation) or LiveDocument(target), order_of(operation.payload))
+    payload = repairs.check_restore(target, operation.payload, program, leader.metadata.semantics)
+    return Draft(REPAIR_CHANNEL, payload, code_hash)
 
 
 def thaw(leader: Leader, operation: Operation) -> Draft:
@@ -163,6 +170,8 @@ def fork(leader: Leader, operation: Operation) -> Draft:
     check_space(operation.space)
     check_key(operation.key)
     target = DocumentId(operation.space, operation.key)
+    if operation.dry_run:
+        forks.check(leader.find(operation))
     code_hash, payload = forks.check_order(target, operation.payload, leader.metadata, leader.programs)
     return Draft(FORK_CHANNEL, payload, code_hash)
 

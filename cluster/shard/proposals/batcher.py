@@ -53,10 +53,10 @@ from cluster.session.failures import failure_of
 from cluster.session.identity import IDENTITY_BYTES
 from cluster.session.operations import Cause, Failure, Kind, Operation, Reply
 from cluster.session.table import Answer, Verdict
-from cluster.shard.apply import forks, imports
+from cluster.shard.apply import imports
 from cluster.shard.apply.answers import DENIED_BY, Origin, of_stranger, reply_to_verdict
 from cluster.shard.apply.drafts import NO_PARAMETERS, check_handler
-from cluster.shard.apply.kinds import ASKED, KINDS, Trait, kinds_with
+from cluster.shard.apply.kinds import ASKED, KINDS, Trait, copied_state, kinds_with
 from cluster.shard.apply.runner import PRINCIPALS_KEPT_MAX
 from cluster.shard.apply.upgrades import Upgrades
 from cluster.shard.messages.ready import NOBODY, ReadyBuilder, StreamKey
@@ -114,6 +114,8 @@ _URGENT = _FREE | {CommandKind.UPGRADE, CommandKind.DELETE}
 _GATED = frozenset((CommandKind.SEND, CommandKind.DELETE, CommandKind.DELIVER))
 """The requested kinds that a document's gate and policies decide on."""
 _NAMES_FILES = frozenset((CommandKind.SEND, CommandKind.CREATE))
+_COPIES = frozenset((CommandKind.FORK, CommandKind.REPAIR))
+"""The kinds that can carry a copied state. They support dry runs."""
 _OF_STATE = (PermissionDenied, AskClosed)
 """Rejections that depend on the document's state, which the client's own earlier commands may change."""
 
@@ -137,6 +139,10 @@ class Made(Struct):
     left: list[tuple[StreamKey, list[Operation]]] = []
     jobs_left: list[Job] = []
     waiting: list[tuple[StreamKey, Operation | Job, Wait]] = []
+
+
+class _DryRunPassed(RejectedError):
+    """Ends a successful dry run. Like a rejection, it is not logged, and is answered only once leadership is confirmed."""
 
 
 class _OpenEntry:
@@ -548,6 +554,8 @@ class Batcher:
             self._shared.metadata.check_not_deleted(operation.space)  # not even a stored response is revealed
             try:
                 self._command(operation)
+            except _DryRunPassed:
+                return Reply(operation.id)
             except StorageError:
                 raise
             except ClusterError as error:
@@ -664,6 +672,8 @@ class Batcher:
             draft.code_hash,
         )
         self._check_files(command)
+        if kind in _COPIES and operation.dry_run:
+            raise _DryRunPassed
         if kind in _CREATES:
             self._creates(name, draft.code_hash)
         elif name in self._creating and kind == CommandKind.DELETE:
@@ -677,11 +687,11 @@ class Batcher:
             self.cache.get_freshness().check(live, prefixes)
 
     def _check_files(self, command: LogCommand) -> None:
-        """Validate the files that a message, fork or import references. Propagates errors from `UploadedFiles`."""
+        """Validate the files that a message, fork, restore or import references. Propagates errors from `UploadedFiles`."""
         name = (command.space, command.key)
         if command.kind in _NAMES_FILES and (named := uploads_in(command.payload)):
             self._files.check(name, named, self._now_ms)
-        elif command.kind == CommandKind.FORK and (copied := files_of(forks.order_of(command.payload).state)):
+        elif command.kind in _COPIES and (copied := files_of(copied_state(command.kind, command.payload))):
             self._files.copy(name, command.principal, copied, self._now_ms)
         elif command.kind == CommandKind.IMPORT and (named := imports.uploads_of(command.payload)):
             self._files.check(name, named, self._now_ms)

@@ -129,14 +129,14 @@ class UploadedFiles:
                 self._await_majority(hold)
 
     def copy(self, name: Name, who: str, files: Mapping[str, int], time_ms: int) -> None:
-        """Check that a document may be created as a copy that references these files.
+        """Check that a document may receive a copied state that references these files.
 
         This shard's voters fetch any missing files from the source shard's voters. Raises Unavailable until a majority has the
         files, or FileGone if no node has one of them.
         """
         for hash, size in files.items():
             if hash in self._files.gone:
-                raise FileGone
+                raise FileGone(f"the file {hash} of {size} bytes is not on any node or in the archive")
             upload = blake2b(f"{name[0]}/{name[1]} {hash}".encode(), digest_size=UPLOAD_DIGITS // 2).hexdigest()
             hold = self._files.find(name, upload)
             if hold is None or time_ms >= hold.until_ms:
