@@ -1,12 +1,14 @@
-"""Mutants in the export and import of spaces."""
+"""Mutants in the export, import and restore of spaces."""
 
 from __future__ import annotations
 
 from chaos.mutants.mutant import Patch, collector
 from chaos.mutants.reach import TRANSFERS
+from cluster.documents.execution import repairs
 from cluster.shard.apply import forks, imports
 from cluster.shard.model.document import decode_record
 from cluster.shard.persistence.cache import DocumentCache
+from cluster.shard.proposals import batcher
 from cluster.shard.reads import export_pages
 from cluster.shard.reads.export_pages import Exported
 
@@ -32,3 +34,13 @@ def import_over_a_document(patch: Patch) -> None:
 @mutant("an import drops pending alarms, as a fork does", TRANSFERS)
 def import_drops_alarms(patch: Patch) -> None:
     patch.set(imports, "adopted", lambda program, document, state: forks.disarmed(state))
+
+
+@mutant("the dry run of a restore is logged like a real run", TRANSFERS)
+def dry_run_restores(patch: Patch) -> None:
+    patch.set(batcher, "_COPIES", frozenset())
+
+
+@mutant("a restore is acknowledged, but writes no field", TRANSFERS)
+def restore_writes_nothing(patch: Patch) -> None:
+    patch.set(repairs, "_changed_fields", lambda root, state, load: {})

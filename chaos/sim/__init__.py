@@ -67,7 +67,7 @@ Clients and operators:
     uploading.py            clients that upload large files
     guests.py               guests who play and are adopted
     webhooks.py             a provider that redelivers webhooks
-    transfers.py            exports a space and imports it into another
+    transfers.py            exports a space, imports it into another and restores it
     orders.py               operator requests with known expected responses
     thaws.py                thaws frozen documents
     splits.py               splits shards

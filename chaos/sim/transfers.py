@@ -2,6 +2,8 @@
 
 The first import is interrupted and then repeated. The target already has a different document under one of the keys, which must
 be the only refusal and must stay unchanged.
+
+The operator then spoils the imported documents and restores them: in a dry run, in a run that is interrupted, and in full.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
-from chaos.checkers.transfers import check_export
+from chaos.checkers.transfers import check_export, check_numbers
 from chaos.checkers.violation import Violation
 from chaos.sim.clients import UnaryCall
 from chaos.sim.observer import Observer
@@ -23,14 +25,17 @@ from cluster.archive.objects import Objects
 from cluster.core.node_core import NodeCore
 from cluster.errors import ClusterError, DocumentExists, StorageError, Unavailable
 from cluster.gateway.admin import from_dict, to_dict
+from cluster.ids import DocumentId
 from cluster.node.admin.context import AdminContext
 from cluster.node.admin.service import METHODS, METHODS_WITH_PRINCIPAL
 from cluster.node.system_document import Ask, SystemDocumentClient
 from cluster.session.operations import Kind, Operation, Reply
+from cluster.shard.model.entries import RULES
 from cluster.transfer.calls import Problem, Report
 from cluster.transfer.export_file import verify
 from cluster.transfer.exporting import export_space
 from cluster.transfer.importing import import_export
+from cluster.transfer.restoring import Restorer, Result, Snapshot, current_snapshot
 from cluster.v1 import admin_pb2
 
 if TYPE_CHECKING:
@@ -41,6 +46,7 @@ TRANSFERS: Final = 0.08
 SPACES: Final = ("parcel", "arrived")
 DOCUMENTS: Final = 8
 TAKEN: Final = "p1"
+MISSING: Final = "missing"
 OPERATOR: Final = "mover@sim"
 
 
@@ -105,21 +111,55 @@ class Transfers(Observer):
             raise Violation("transfers", f"the import must refuse only {TAKEN}, but refused {refused}")
         await self._export(target, numbers | {TAKEN: -1})
         self.world.marks["transfers"] += 1
+        if any(RULES[node.core.metadata.semantics].restores for node in self.world.running()):
+            await self._restore(target, numbers | {TAKEN: -1})
+
+    async def _restore(self, space: str, numbers: dict[str, int]) -> None:
+        """Spoil some documents and put them back. One more document is created from the state of another."""
+        documents = [DocumentId(space, key) for key in numbers]
+        snapshots = {each: await current_snapshot(self._admin, each) for each in documents}
+        snapshots[DocumentId(space, MISSING)] = snapshots[documents[0]]
+        spoiled = self._source.sample(sorted(numbers), DOCUMENTS // 2)
+        await asyncio.gather(*[self._send(Operation(0, Kind.SEND, space, key, OPERATOR, "spoil", b"{}")) for key in spoiled])
+
+        async def snapshot_of(document: DocumentId) -> Snapshot:
+            return snapshots[document]
+
+        def report(document: DocumentId, result: Result) -> None:
+            if result.outcome == "failed" and document.key != MISSING:  # the interrupted run may still create that one
+                raise Violation("transfers", f"{document} cannot be restored: {result.cause}")
+
+        async def run(*, dry_run: bool) -> None:
+            restorer = Restorer(self._admin, "spoiled", dry_run=dry_run, entropy=self._source.randbytes)
+            await restorer.put_back_all(list(snapshots), snapshot_of, report)
+
+        await run(dry_run=True)
+        check_numbers(space, await self._exported(space), numbers | {key: -abs(numbers[key]) for key in spoiled})
+        with suppress(TimeoutError):
+            await asyncio.wait_for(run(dry_run=False), self._source.expovariate(10.0))
+        await run(dry_run=False)
+        check_numbers(space, await self._exported(space), numbers | {MISSING: numbers[documents[0].key]})
+        self.world.marks["restored spaces"] += 1
 
     async def _pack(self, space: str, key: str, number: int) -> None:
         payload = msgspec.json.encode({"number": number, "after_ms": self._source.choice((1, 1, 1_000, 3_000))})
         for kind, channel, body in ((Kind.CREATE, "", b"{}"), (Kind.SEND, "pack", payload)):
-            operation = Operation(0, kind, space, key, OPERATOR, channel, body)
-            while True:
-                failure = (await self._ask(operation, 0.0)).failure
-                if failure is None or failure.reason == DocumentExists.reason:
-                    break
-                await asyncio.sleep(0.05)
+            await self._send(Operation(0, kind, space, key, OPERATOR, channel, body))
 
-    async def _export(self, space: str, numbers: dict[str, int]) -> str:
+    async def _send(self, operation: Operation) -> None:
+        while True:
+            failure = (await self._ask(operation, 0.0)).failure
+            if failure is None or failure.reason == DocumentExists.reason:
+                return
+            await asyncio.sleep(0.05)
+
+    async def _exported(self, space: str) -> str:
         out = io.BytesIO()
         await export_space(self._admin, space, out, Report(lambda problem: None), self._source.randint(1, 4))
-        check_export(space, export := out.getvalue().decode(), numbers)
+        return out.getvalue().decode()
+
+    async def _export(self, space: str, numbers: dict[str, int]) -> str:
+        check_export(space, export := await self._exported(space), numbers)
         return export
 
     async def _import(self, space: str, export: str) -> list[Problem]:

@@ -1,4 +1,4 @@
-"""The document type that `chaos.sim.transfers` exports and imports."""
+"""The document type that `chaos.sim.transfers` exports, imports and restores."""
 
 from datetime import timedelta
 
@@ -17,6 +17,10 @@ class Parcel(Document):
         if not self.number:
             self.number = number
             ctx.after(timedelta(milliseconds=after_ms), self.ring)
+
+    @on.message
+    def spoil(self, ctx: Command) -> None:
+        self.number = -abs(self.number)
 
     @on.alarm
     def ring(self, ctx: Command) -> None:
