@@ -54,7 +54,7 @@ WAIT_MS_MAX: Final = 2_000.0
 COMMANDS_MAX: Final = 65_536
 """The maximum number of queued commands from clients, however cheap they are."""
 PAYLOADS_BYTES_MAX: Final = 32 * 1024 * 1024
-"""The maximum total size of their payloads."""
+"""The maximum total size of their payloads. A single command may exceed it, as the restore of the largest state does."""
 COMMANDS_KEPT: Final = 4
 """This many commands may always be queued, however expensive they are: they mostly wait for each other."""
 PATIENCE_MS: Final = 250.0
@@ -507,7 +507,7 @@ class Admission:
 
     @property
     def _overflows(self) -> bool:
-        return self.commands > COMMANDS_MAX or self._payloads_bytes > PAYLOADS_BYTES_MAX
+        return self.commands > COMMANDS_MAX or (self._payloads_bytes > PAYLOADS_BYTES_MAX and self.commands > 1)
 
     def refuse(self, now_ms: float) -> list[Refused]:
         """Remove and return the commands that would wait too long.

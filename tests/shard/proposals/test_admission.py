@@ -346,6 +346,13 @@ def test_the_size_of_the_payloads_is_bounded_too():
         leader.finish()
 
 
+def test_a_single_command_may_exceed_that_size():
+    leader = Leader()
+    operation = Operation(1, Kind.REPAIR.value, "chat", "lobby", "ann@acme", payload=bytes(PAYLOADS_BYTES_MAX + 1))
+    leader.admission.add([((NodeId("n1"), 1), [operation])], leader.now_ms)
+    assert not leader.admission.refuse(leader.now_ms)
+
+
 def test_the_size_of_unapplied_proposals_is_bounded():
     proposals, entry = InflightProposals(), Proposed(LogIndex(1), Term(1), [], [None], size_bytes=BYTES_WAITING_MAX // 2)
     full = []
