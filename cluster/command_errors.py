@@ -63,7 +63,7 @@ class Refused(CommandFailed):
         super().__init__(what, state="nothing changed", next_step=next_step, code=Exit.REFUSED, reason=reason)
 
 
-START_NODES = "start nodes: moot up, moot restart N; or select one: --address host:port"
+START_NODES = "check that the nodes are running (moot node start) and reachable; or select another: --address host:port"
 
 
 class Unreachable(CommandFailed):

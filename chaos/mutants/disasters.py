@@ -29,7 +29,7 @@ from cluster.core.snapshot.history import HistoryPuller
 from cluster.documents.deploy.version_check import fields_dropped
 from cluster.errors import ApplyHalted, LossIncomplete
 from cluster.ids import LogIndex, NodeId, ReplicaId, ShardId, Term
-from cluster.overview import findings, recovery, recovery_messages, recovery_safety
+from cluster.overview import recovery, recovery_messages, recovery_safety, remedies
 from cluster.placement import recovery as planner
 from cluster.placement import recovery_omissions, recovery_ranges, recovery_sources, recovery_timelines, surveys
 from cluster.placement.recovery_plan import ShardRecovery
@@ -600,7 +600,7 @@ def unnamed_range_stranded(patch: Patch) -> None:
 
 @mutant("`moot status` believes a shard map that lacks the last moves", _in("unreported-moves"), checker="repairs")
 def outdated_map_believed(patch: Patch) -> None:
-    patch.set(findings, "_without_leader", lambda data, shards: "an election takes seconds")
+    patch.set(remedies, "for_leaderless", lambda model, shards: "an election takes seconds")
 
 
 @mutant("a recovery trusts a shard map that lags behind the log of shard 0", _in("split-behind-the-map"), checker="repairs")

@@ -105,7 +105,7 @@ def placement_ignores_clocks(patch: Patch) -> None:
 @mutant("replicas on nodes that are gone count as copies", DAMAGED_LOGS)
 def copies_of_the_dead_count(patch: Patch) -> None:
     def copies(tolerance: Tolerance) -> int:
-        return min((len(each) for voters in tolerance._shards for each in voters), default=0)
+        return min((len(voters) for voters, _, _ in tolerance._sets), default=0)
 
     patch.set(Tolerance, "copies", property(copies))
 

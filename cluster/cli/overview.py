@@ -8,9 +8,9 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from cluster.cli.output import sign, state, styled, table
-from cluster.command_errors import START_NODES, CommandFailed, Exit, Unreachable
-from cluster.overview.findings import lacks_copies
-from cluster.overview.words import counted, duration, numbers, size
+from cluster.command_errors import CommandFailed, Exit, Unreachable
+from cluster.overview.finding import Finding
+from cluster.overview.words import counted, duration, size
 
 STATE_STYLES: Final = {"healthy": "green", "unknown": "yellow", "degraded": "yellow"}
 CLOCK_BLUR_MS: Final = 100
@@ -23,7 +23,7 @@ def not_shown(data: dict[str, Any]) -> CommandFailed:
     if data["state"] == "refused":
         why = next(iter(data["errors"].values()))
         return CommandFailed(f"the cluster refused: {why}", next_step=data["next"], code=Exit.REFUSED, reason=data["reason"])
-    return Unreachable(next_step=f"{START_NODES}; if their disks are gone: moot backup restore ARCHIVE DIRECTORY")
+    return Unreachable(next_step=f"{data['next']}; if their disks are gone: moot backup restore ARCHIVE DIRECTORY")
 
 
 def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
@@ -36,7 +36,7 @@ def overview(data: dict[str, Any], hint: str = "") -> RenderableType:
     head = Text()
     head.append(f"{sign('●', '*')} {data['state']}", style=f"bold {STATE_STYLES[data['state']]}")
     alive, total = data["nodes_alive"], data["nodes_total"]
-    head.append(f"   {alive} of {counted(total, 'node')}   {counted(data['shards_total'], 'shard')}   {_tolerance(data)}")
+    head.append(f"   {alive} of {counted(total, 'node')}   {counted(data['shards_total'], 'shard')}   {data['tolerance']}")
     if data["archive"] is not None:
         head.append(f"   archive {_archive(data['archive'])}")
     head.append(f"   {data['cluster_id'][:8]}\n", style="dim")
@@ -57,16 +57,6 @@ def _archive(archive: dict[str, Any]) -> str:
     if archive["complete"]:
         return lag or "up to date"
     return f"incomplete, {lag}" if lag else "incomplete"
-
-
-def _tolerance(data: dict[str, Any]) -> str:
-    if data["shards_without_quorum"]:
-        return f"{numbers(data['shards_without_quorum'])} without quorum"
-    count = data["failures_tolerated"]
-    text = f"survives {counted(count, 'more failure') if count else 'no more failures'}"
-    if data.get("replicas_incomplete") and lacks_copies(data):
-        return f"{text}   {data['copies']} of {data['copies_wanted']} copies complete"
-    return text
 
 
 def _nodes_table(rows: list[dict[str, Any]]) -> RenderableType:
@@ -119,23 +109,17 @@ def _clock(ahead_ms: int) -> str:
 def _domains_table(rows: list[dict[str, Any]]) -> RenderableType:
     shown = table("if it fails", "nodes", "then")
     for row in rows:
-        if row["may_be_lost"]:
-            meaning = styled("all shards stay available", "green")
-        else:
-            count = row["failures_tolerated"]
-            some = f"; {count} of its nodes may fail" if count else ""
-            stopped = row["shards_stopped"]
-            example = f"for shard {stopped[0]}, " if len(stopped) > 1 else ""
-            meaning = styled(f"{numbers(stopped)} would stop: {example}{row['why']}{some}", "yellow")
+        meaning = styled(row["impact"], "green" if row["may_be_lost"] else "yellow")
         shown.add(f"{row['label']} {row['name']}", " ".join(row["nodes"]), meaning)
     return shown
 
 
-def _findings_table(found: list[dict[str, str]]) -> RenderableType:
+def _findings_table(found: list[Finding]) -> RenderableType:
     shown = table("", "")
     for each in found:
         text = Text(each["text"])
         if each["next"]:
             text.append(f"\n{each['next']}", style="dim")
-        shown.add(styled(each["severity"], SEVERITY_STYLES[each["severity"]]), text)
+        label = "  so" if each["consequence"] else each["severity"]
+        shown.add(styled(label, SEVERITY_STYLES[each["severity"]]), text)
     return shown

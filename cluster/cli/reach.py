@@ -165,7 +165,7 @@ async def reached(way: NamedCluster, who: str = "", **options: Any) -> AsyncIter
         return
     if taken is not None:
         raise taken
-    raise Unreachable(f"no node answered ({'; '.join(tried)})", "check: moot status; start nodes: moot up, moot restart N")
+    raise Unreachable(f"no node answered ({'; '.join(tried)})", way.start_advice)
 
 
 async def _refusal(address: str) -> str:

@@ -94,9 +94,10 @@ async def _best_rows(cluster: Cluster) -> tuple[list[dict[str, Any]], int]:
 
 
 def _list_halted(addresses: list[Place]) -> Exit:
-    rows = run(overview_data(addresses)).get("halted")
-    if rows is None:
-        raise Unreachable()
+    data = run(overview_data(addresses))
+    if not data["reachable"]:
+        raise Unreachable(next_step=data["next"])
+    rows = data["halted"]
     if_json({"halted": rows})
     if not rows:
         say("no shard is halted on the nodes that answered")

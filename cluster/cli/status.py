@@ -11,7 +11,7 @@ import typer
 from rich.console import RenderableType
 from rich.live import Live
 
-from cluster.cli.output import command, if_json, out, print_json, print_line, say, state, styled, table, wants_json
+from cluster.cli.output import command, if_json, note, out, print_json, print_line, say, state, styled, table, wants_json
 from cluster.cli.overview import not_shown, overview, routers_table
 from cluster.cli.reach import Cluster, document_of, run
 from cluster.command_errors import Exit
@@ -22,6 +22,8 @@ from cluster.overview.rows import value_of
 from cluster.overview.status import overview_data
 
 REFRESH_S: Final = 1.0
+PROGRESS_S: Final = 3.0
+"""How often --wait-healthy says what it is waiting for."""
 
 
 @command
@@ -46,15 +48,17 @@ def status(
     """Show the health of a cluster, with a suggested action for each problem.
 
     The output includes each node's disk, memory and clock, any moving replicas, and the cluster's fault tolerance. "survives 1
-    more failure" means that every shard keeps its quorum and a complete copy whichever node fails next. If nodes have zone
-    labels, the effect of losing each zone is also shown. "?" marks an unknown value. After startup, the state is "unknown"
-    until all shards have reported. It is "degraded" if the loss of one host would stop a shard although the hosts allow a
-    better placement.
+    more failure" means that every shard keeps its quorum and a complete copy whichever node fails next. If nodes have zone or
+    host labels, the effect of losing each zone and host is also shown. "?" marks an unknown value. Each problem comes before
+    its consequences, which are marked "so", and the action that loses the least data comes first.
+
+    After startup, the state is "unknown" until all shards have reported. It is "degraded" while replicas replay their logs, and
+    if the loss of one host would stop a shard although the hosts allow a better placement.
 
     With --wait-healthy, the command waits until the cluster is healthy, every shard is fully replicated, and no replica moves
-    are running or pending. A replica counts only once it has the shard's documents, large files and command history. `moot
-    shards why` shows what pending moves are waiting for. With --copies 1, one replica per shard is enough, which lets you wait
-    for the first node of a new cluster.
+    are running or pending. Meanwhile, it prints the most urgent finding to stderr every few seconds. A replica counts only once
+    it has the shard's documents, large files and command history. `moot shards why` shows what pending moves are waiting for.
+    With --copies 1, one replica per shard is enough, which lets you wait for the first node of a new cluster.
 
     Exit codes: 0 healthy (with --wait-healthy, also fully replicated and with no moves). 1 unhealthy or unknown. 3 no node is
     reachable. 4 authentication failed, or you have no role.
@@ -81,11 +85,15 @@ def status(
 async def _settled(
     addresses: Sequence[Place], local: LocalCluster | None, timeout_s: float, copies: int | None
 ) -> dict[str, Any]:
-    deadline = time.monotonic() + timeout_s
+    shown_s = time.monotonic()
+    deadline = shown_s + timeout_s
     while True:
         data = await overview_data(addresses, local, copies)
         if data["settled"] or time.monotonic() >= deadline:
             return data
+        if time.monotonic() >= shown_s + PROGRESS_S:
+            shown_s = time.monotonic()
+            note(f"waiting: {data['findings'][0]['text'] if data.get('findings') else 'the cluster is ' + data['state']}")
         await asyncio.sleep(0.2)
 
 

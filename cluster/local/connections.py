@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.client.credentials import certificate_of
-from cluster.command_errors import WrongUsage
+from cluster.command_errors import START_NODES, WrongUsage
 from cluster.errors import InvalidName
 from cluster.ids import Principal
 from cluster.local.local_cluster import LocalCluster
@@ -32,6 +32,11 @@ class NamedCluster(Way):
     def cluster_id(self) -> str:
         """The expected cluster ID, or "" if it is unknown."""
         return self.local.cluster_id if self.local is not None else ""
+
+    @property
+    def start_advice(self) -> str:
+        """The next step if no node responds. Only the nodes of a local cluster can be started by the CLI."""
+        return START_NODES if self.local is None else "start nodes: moot up, moot restart N; or select one: --address host:port"
 
     def check(self, address: str) -> None:
         """Raise AddressTaken if another program now listens on the address of a local node."""

@@ -6,10 +6,12 @@ isolation may never commit. A recovery is rejected too, until the operator ends 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from cluster.ids import NodeId
+from cluster.overview.halts import recovery_command
 from cluster.placement.recovery_sources import has_quorum
 
 Row = dict[str, Any]
@@ -18,7 +20,7 @@ _BLOCKING: Final = _AT_COMMAND | {"damaged", "diverged"}
 """The kinds of halt whose usual remedy depends on other replicas."""
 
 
-def blocked_remedies(data: Row) -> Iterator[tuple[int, str]]:
+def blocked_remedies(data: Row, archive_options: str = "") -> Iterator[tuple[int, str]]:
     """Yield each blocked shard in the output of `moot status --json`, with its next step."""
     down = sorted(row["node_id"] for row in data["nodes"] if row["state"] != "alive")
     alive = frozenset(row["node_id"] for row in data["nodes"]).difference(down)
@@ -28,13 +30,22 @@ def blocked_remedies(data: Row) -> Iterator[tuple[int, str]]:
         kinds.setdefault(row["shard"], {})[row["node_id"]] = row.get("kind", "")
     for row in data.get("replica_logs", ()):
         logs.setdefault(row["shard"], {})[row["node_id"]] = row
+    recover = partial(_recovery_without, down=down, archive_options=archive_options)
     for shard in sorted(kinds.keys() & logs.keys()):
-        if remedy := _remedy(kinds[shard], logs[shard], alive, down):
+        if remedy := _remedy(kinds[shard], logs[shard], alive, recover):
             yield shard, f"start {','.join(down)}; if that is impossible, {remedy}" if down else remedy
 
 
-def _remedy(kinds: Mapping[NodeId, str], logs: Mapping[NodeId, Row], alive: frozenset[NodeId], down: Sequence[NodeId]) -> str:
-    """Return the remedy for one shard if the nodes in `down` are lost, or an empty string if it is not blocked."""
+def _remedy(
+    kinds: Mapping[NodeId, str], logs: Mapping[NodeId, Row], alive: frozenset[NodeId], recover: Callable[[list[NodeId]], str]
+) -> str:
+    """Return the remedy for one shard if only the nodes in `alive` remain, or an empty string if it is not blocked.
+
+    recover: returns the advice to stop some more nodes and recover the shard.
+    """
+    if corrupt := [node for node, kind in kinds.items() if kind == "only_copy"]:
+        # A learner can continue the shard, whereas a restore would set back all shards.
+        return recover(corrupt) if any(node not in kinds and row["last_index"] for node, row in logs.items()) else ""
     ends = {node: (row["last_term"], row["last_index"]) for node, row in logs.items()}
     oldest_first = sorted(logs, key=lambda node: (ends[node], node))
     newest = logs[oldest_first[-1]]
@@ -61,20 +72,20 @@ def _remedy(kinds: Mapping[NodeId, str], logs: Mapping[NodeId, Row], alive: froz
         if is_majority(current):
             return ""
         fewest = next(behind[:count] for count in range(len(behind) + 1) if not is_majority([*current, *behind[count:]]))
-        return _recovery_without(fewest, down)
+        return recover(fewest)
     if not behind and "lost" not in kinds.values():  # a replica that has lost its log may have intact documents
         return "keep the data directories, because every voter is corrupt, and see moot backup restore --help"
     # The last corrupt voter stops voting by itself once a candidate asks for its vote. It then stays up, so that the plan names
     # the entries that are lost with it. A lagging replica asks only if its own configuration has both of them as voters.
     is_asked = not behind or any({node, current[0]} <= {*logs[node]["voters"], *logs[node]["outgoing"]} for node in behind)
     stopped = current[1:] if is_asked else current
-    return _recovery_without(stopped, down) if stopped else ""
+    return recover(stopped) if stopped else ""
 
 
-def _recovery_without(stopped: Sequence[NodeId], down: Sequence[NodeId]) -> str:
-    names, lost = ",".join(sorted(stopped)), ",".join(sorted([*stopped, *down]))
+def _recovery_without(stopped: Sequence[NodeId], down: Sequence[NodeId], archive_options: str) -> str:
+    command = recovery_command(f"--lost {','.join(sorted([*stopped, *down]))}", archive_options)
     # Only a running node can report the data of other shards that would be lost with it.
     return (
-        f"run `moot shards recover --lost {lost} --dry-run`, whose error names any shards that would lose data; to accept "
-        f"that, stop {names}, keep all data directories, and repeat the command"
+        f"run `{command}`, whose error names any shards that would lose data; to accept that, "
+        f"stop {','.join(sorted(stopped))}, keep all data directories, and repeat the command"
     )

@@ -16,6 +16,7 @@ from cluster.client import HandshakeFailed
 from cluster.client.channel import open_channel
 from cluster.client.credentials import Credentials
 from cluster.client.handshake import why_failed
+from cluster.command_errors import START_NODES
 from cluster.errors import Applied, ClusterError, MemberRequired, PermissionDenied, Unauthenticated
 from cluster.http2.client import Http2Channel
 from cluster.http2.status import RpcError
@@ -48,6 +49,11 @@ class Way:
     def cluster_id(self) -> str:
         """The expected cluster ID, or empty if it is unknown."""
         return ""
+
+    @property
+    def start_advice(self) -> str:
+        """The next step if no node responds."""
+        return START_NODES
 
     def check(self, address: str) -> None:
         """A hook that runs before each call to an address. It raises ClusterError to prevent the call."""
@@ -106,6 +112,11 @@ class Place:
 
     def __str__(self) -> str:
         return f"{self.address}/{self.node}" if self.node else self.address
+
+
+def start_advice(places: Sequence[Place]) -> str:
+    """Return the next step if none of these nodes responds."""
+    return places[0].way.start_advice if places else START_NODES
 
 
 async def ask_one(place: Place, method: str, *, timeout_s: float = 2.0, **fields: Any) -> Any:

@@ -11,13 +11,12 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.errors import ClusterError
-from cluster.overview.calls import REFUSALS, Place, ask_one
+from cluster.overview.calls import REFUSALS, Place, ask_one, start_advice
 from cluster.overview.next_steps import Unreached
 
 WAY_TIMEOUT_S: Final = 1.0
 SLOWER_S: Final = 0.3
 """How long to wait for the other nodes after the first one has responded."""
-UNREACHABLE_NEXT: Final = "check: moot status; start nodes: moot up, moot restart N; or select one: --address host:port"
 
 
 async def gateways(addresses: Sequence[Place]) -> dict[str, Place]:
@@ -41,7 +40,7 @@ async def gateways(addresses: Sequence[Place]) -> dict[str, Place]:
     for refusal in statuses.values():
         if isinstance(refusal, REFUSALS):
             raise refusal
-    raise Unreached(f"no node answered ({'; '.join(tried)})", UNREACHABLE_NEXT)
+    raise Unreached(f"no node answered ({'; '.join(tried)})", start_advice(addresses))
 
 
 async def _place_of(node: str, announced: str, through: Place, cluster: str) -> Place:

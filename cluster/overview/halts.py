@@ -26,15 +26,21 @@ REMEDIES: Final = {
     "parked": f"start the nodes that are down; if they are gone or lost power, accept the loss: {_ISOLATE} --unsafe",
     "split": "wait: it resumes when the parked document does",
     "lost": "wait: the shard's leader replaces the replica",
-    "only_voter": "copy the data directory of {node_id}, then: moot shards recover --shard {shard} --dry-run",
+    "only_voter": "copy the data directory of {node_id}, then: {recovery}",
     "lagging": "see the log of {node_id}",
 }
 
 
-def remedy_of(row: dict[str, Any]) -> str:
+def recovery_command(what: str, archive_options: str) -> str:
+    """Return the command that previews a recovery. `what` is its --lost or --shard option."""
+    return " ".join(filter(None, ("moot shards recover", what, archive_options, "--dry-run")))
+
+
+def remedy_of(row: dict[str, Any], archive_options: str = "") -> str:
     """Return the next step for a row of `halted`. Nodes before release 0.4 report no kind."""
     without_kind = _ISOLATE if row.get("document") else "moot shards list --halted"
-    return REMEDIES.get(row.get("kind") or "", without_kind).format(**row)
+    recovery = recovery_command(f"--shard {row['shard']}", archive_options)
+    return REMEDIES.get(row.get("kind") or "", without_kind).format(**row, recovery=recovery)
 
 
 def text_of(row: dict[str, Any]) -> str:

@@ -52,8 +52,8 @@ def way_out(missing: Sequence[str]) -> str:
     """Describe an operator's options for missing nodes, and their consequences."""
     names = ", ".join(missing)
     return (
-        f"restart {names} to recover without data loss; if their disks are lost, continue without the data that only they had: "
-        f"moot shards recover --lost {','.join(missing)} --dry-run"
+        f"restart {names} to recover without data loss; if their disks are lost, continue without the data that only they had, "
+        f"adding --archive if the nodes have one: moot shards recover --lost {','.join(missing)} --dry-run"
     )
 
 

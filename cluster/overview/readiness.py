@@ -9,6 +9,8 @@ from collections.abc import Callable, Sequence
 from cluster.command_errors import CommandFailed, Exit
 from cluster.errors import ClusterError
 from cluster.overview.calls import Place, ask_one
+from cluster.overview.outages import replay_progress
+from cluster.overview.rows import row_of
 from cluster.overview.words import counted
 
 
@@ -32,6 +34,8 @@ async def is_healthy(addresses: Sequence[Place]) -> str:
             return f"{lagging.node_id} lags on shard {lagging.shard_id}, which {status.node_id} leads"
         for problem in status.peer_problems:
             return f"{status.node_id} and {problem.node_id} cannot communicate: {problem.why}"
+        if status.replicas_replaying:
+            return replay_progress([{"node_id": status.node_id, **row_of(each)} for each in status.replicas_replaying])
         if not status.healthy and not status.shards_leaderless and not status.shards_under_replicated:
             return f"{status.node_id} has not received the cluster metadata yet"
         if not status.healthy:

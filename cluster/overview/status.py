@@ -8,16 +8,18 @@ from typing import Any, Final, Protocol
 
 from cluster.client import HandshakeFailed
 from cluster.errors import ClusterError, OutcomeUnknown
-from cluster.overview.calls import REFUSALS, Place, ask_one
-from cluster.overview.copies import copies_data
+from cluster.overview.archive_findings import is_archive_complete
+from cluster.overview.calls import REFUSALS, Place, ask_one, start_advice
+from cluster.overview.copies import incomplete_copies
 from cluster.overview.divergences import STATUS_KEYS, merged_reports
-from cluster.overview.findings import SLEWED, SLOW, findings, is_archive_complete, lacks_copies
+from cluster.overview.findings import SLEWED
 from cluster.overview.lost_code import find_lost
 from cluster.overview.next_steps import next_step
 from cluster.overview.releases import release_heard, release_of
 from cluster.overview.retired_copies import retired_rows
-from cluster.overview.rows import row_of, value_of
+from cluster.overview.rows import row_of, rows_of, value_of
 from cluster.overview.slowness import slowness_row
+from cluster.overview.verdict import diagnose
 from cluster.overview.words import natural_order
 from cluster.v1 import admin_pb2
 
@@ -81,7 +83,7 @@ async def overview_data(
     silent = {str(address): answer.message for address, answer in told.items() if isinstance(answer, ClusterError)}
     if not answers:
         refusal = next((error for error in told.values() if isinstance(error, REFUSALS)), None)
-        verdict = {"state": "unreachable"}
+        verdict = {"state": "unreachable", "next": start_advice(addresses)}
         if refusal is not None:
             verdict = {"state": "refused", "reason": refusal.reason, "next": next_step(refusal)}
         return {**verdict, "reachable": False, "healthy": False, "settled": False, "errors": silent}
@@ -110,9 +112,8 @@ async def overview_data(
     by_node = {answer[0].node_id: answer for answer in heard}
     rows = [_node_row(node, by_node.get(node.node_id), local) for node in listed]
     rows.sort(key=lambda row: natural_order(row["node_id"]))
-    believed = {row["node_id"] for row in rows if row["state"] == "alive"}
     # A killed node is considered alive by its peers for a while.
-    killed = believed & {row["node_id"] for row in rows if row["gateway_address"] in silent}
+    running = {row["node_id"] for row in rows if row["state"] == "alive" and row["gateway_address"] not in silent}
     data = {
         "reachable": True,
         "cluster_id": status.cluster_id,
@@ -121,9 +122,12 @@ async def overview_data(
         "nodes_alive": status.nodes_alive,
         "nodes_total": status.nodes_total,
         "unreachable": list(silent),
-        **copies_data(status, [answer for answer, _ in heard], believed - killed, len(killed)),
+        "voter_sets": rows_of(status.voter_sets) or await _voter_sets(speaker),
+        **incomplete_copies([answer for answer, _ in heard], running),
+        "failures_tolerated": status.failures_tolerated,
+        "copies": status.copies if status.copies_wanted else None,  # release 0.2 reports neither
         "copies_wanted": copies_wanted or status.copies_wanted or None,
-        "failure_domains": _domain_rows(status.failure_domains),
+        "failure_domains": rows_of(status.failure_domains),
         "shards_total": status.shards_total,
         "shards_leaderless": list(status.shards_leaderless),
         "shards_without_quorum": list(status.shards_without_quorum),
@@ -133,6 +137,7 @@ async def overview_data(
         "reserves": {answer.node_id: list(answer.shards_reserved) for answer, _ in heard if answer.shards_reserved},
         "retired_copies": retired_rows(answer for answer, _ in heard),
         "shards_under_replicated": list(status.shards_under_replicated),
+        "shards_led_without_space": sorted({shard for answer, _ in heard for shard in answer.shards_led_without_space}),
         "shards_changing": sorted({shard for answer, _ in heard for shard in answer.shards_changing}),
         "shard_map_version": status.shard_map_version,
         "halted": _halted_rows([(answer.node_id, each) for answer, halted in heard for each in halted.halted]),
@@ -143,6 +148,9 @@ async def overview_data(
         "exposures": exposures,
         "replicas_lagging": [
             row_of(each) | {"leader": answer.node_id} for answer, _ in heard for each in answer.replicas_lagging
+        ],
+        "replicas_replaying": [
+            {"node_id": answer.node_id, **row_of(each)} for answer, _ in by_node.values() for each in answer.replicas_replaying
         ],
         "peer_problems": [
             {"node_id": answer.node_id, "peer": each.node_id, "why": each.why}
@@ -160,25 +168,7 @@ async def overview_data(
         "nodes": rows,
         "routers": [row_of(each) for each in listing.routers],
     }
-    return _judged(data, speaker.way.wall_ms(), whole=bool(status.healthy) and status.nodes_alive == status.nodes_total)
-
-
-def _judged(data: dict[str, Any], now_ms: int, *, whole: bool) -> dict[str, Any]:
-    """Add the findings and the overall state to the report.
-
-    whole: whether all nodes are alive, and every shard has a leader and all of its replicas.
-    """
-    found = findings(data, now_ms)
-    placement = data["placement"]
-    known = placement is not None and (
-        not placement["automatic"]
-        or (bool(placement["nodes"]) and not any(each["state"] == "unknown" for each in placement["shards"]))
-    )
-    wrong = {each["about"] for each in found if each["severity"] == "error"}
-    judgement = "degraded" if not whole or wrong else "healthy" if known else "unknown"
-    healthy = judgement == "healthy"
-    settled = whole and known and wrong <= {SLOW} and is_done(placement) and not lacks_copies(data)
-    return {"state": judgement, "healthy": healthy, "settled": settled, **data, "findings": found}
+    return diagnose(data, speaker.way.wall_ms(), whole=bool(status.healthy) and status.nodes_alive == status.nodes_total)
 
 
 def documents_time(answers: Sequence[Any]) -> dict[str, int]:
@@ -197,19 +187,12 @@ def _node_row(node: Any, answer: Any, local: Processes | None) -> dict[str, Any]
         "version": release or None,
         "python_version": (answer[0].python_version or None) if answer is not None else None,
         "documents_in_memory": answer[0].documents_in_memory if answer is not None else None,
+        "disk_full": value_of(answer[0], "disk_full") if answer is not None else None,
         "uptime_ms": answer[0].uptime_ms if answer is not None else None,
     }
     if local is not None:
         row |= local.process_row(node.node_id)
     return row
-
-
-def _domain_rows(domains: Sequence[Any]) -> list[dict[str, Any]]:
-    """Return the rows for the zones, followed by those for the hosts."""
-    return [
-        row_of(each) | {"nodes": sorted(each.nodes, key=natural_order), "may_be_lost": not each.shards_stopped}
-        for each in sorted(domains, key=lambda each: (each.label == "host", natural_order(each.name)))
-    ]
 
 
 def _archive_row(answers: Sequence[Any]) -> dict[str, Any] | None:
@@ -248,9 +231,17 @@ def _halted_rows(told: Sequence[tuple[str, Any]]) -> list[dict[str, Any]]:
     return [row_of(each) for teller, each in told if teller == each.node_id or (each.shard_id, each.node_id) not in own]
 
 
-def is_done(row: dict[str, Any] | None) -> bool:
-    """Return whether no replica is moving and no automatic move is known to be pending."""
-    return row is not None and (row["settled"] or row["frozen"] or not row["automatic"])
+async def _voter_sets(speaker: Place) -> list[dict[str, Any]]:
+    """Return the voters of the shards for a node before release 0.5, or nothing if the caller may not list the shards."""
+    try:
+        listed = await ask_one(speaker, "ListShards", timeout_s=PATIENT_S)
+    except ClusterError:
+        return []
+    alike: dict[frozenset[str], list[int]] = {}
+    for shard in listed.shards:
+        voters = frozenset(each.node_id for each in shard.replicas if each.role != admin_pb2.REPLICA_ROLE_LEARNER)
+        alike.setdefault(voters, []).append(shard.shard_id)
+    return [{"voters": sorted(voters), "outgoing": [], "shards": shards} for voters, shards in alike.items()]
 
 
 async def _exposures(speaker: Place) -> list[dict[str, Any]]:

@@ -10,7 +10,7 @@ The results are exact. Each distinct set is evaluated once, and thousands of sha
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Mapping, Set
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 
 from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
@@ -27,8 +27,8 @@ class Loss:
 
     failures_tolerated: the largest number of nodes in this domain that can fail without stopping a shard, whichever nodes they
     are.
-    stops: the shards that lose their quorum if the whole domain fails, sorted.
-    why: the explanation of why the first shard in `stops` loses its quorum.
+    stops: the shards that have no quorum once the whole domain has failed, sorted. They include those that have none already.
+    why: the explanation of why the first shard in `stops` has no quorum.
     """
 
     place: str
@@ -41,39 +41,40 @@ class Loss:
 class Tolerance:
     """Computes a cluster's current fault tolerance from the voters of its shards and the set of live nodes.
 
-    A shard that has already lost its quorum appears only in `stopped`.
+    faulty: returns the nodes whose replicas of a shard do not count toward its quorum, even if they are alive.
     """
 
-    def __init__(self, shards: Iterable[tuple[ShardId, Voters]], alive: Iterable[NodeId]) -> None:
+    def __init__(
+        self,
+        shards: Iterable[tuple[ShardId, Voters]],
+        alive: Iterable[NodeId],
+        faulty: Callable[[ShardId], frozenset[NodeId]] = lambda shard: frozenset(),
+    ) -> None:
         self._alive = frozenset(alive)
-        self._shards: dict[Voters, list[ShardId]] = {}
+        alike: dict[tuple[Voters, frozenset[NodeId]], list[ShardId]] = {}
         for shard, voters in shards:
-            self._shards.setdefault(voters, []).append(shard)
+            alike.setdefault((voters, faulty(shard)), []).append(shard)
+        self._sets = [(each, (each & self._alive) - out, held) for (voters, out), held in alike.items() for each in voters]
+        """Each set of voters, with those of them that work, and its shards."""
         self.stopped = tuple(
-            sorted(shard for voters, held in self._shards.items() if self._spare(voters) < 0 for shard in held)
+            sorted({shard for voters, working, held in self._sets if _spare(voters, working) < 0 for shard in held})
         )
         """The shards that currently have no quorum."""
 
     @property
     def failures(self) -> int:
         """The number of arbitrary nodes that can still fail before a shard loses its quorum, or 0 if one already has."""
-        return max(0, min(map(self._spare, self._shards), default=0))
+        return max(0, min((_spare(voters, working) for voters, working, _ in self._sets), default=0))
 
     @property
     def copies(self) -> int:
-        """The smallest number of live voters of any shard."""
-        return min((len(each & self._alive) for voters in self._shards for each in voters), default=0)
+        """The smallest number of working voters of any shard."""
+        return min((len(working) for _, working, _ in self._sets), default=0)
 
     def without(self, nodes: Iterable[NodeId]) -> dict[ShardId, str]:
-        """Return the shards that would lose their quorum if all of `nodes` failed, each with an explanation for operators."""
-        gone = frozenset(nodes) & self._alive
-        found = {}
-        for voters, shards in self._shards.items():
-            if self._spare(voters) >= 0:
-                why = next((_why(each, self._alive, gone) for each in voters if _spare(each, self._alive - gone) < 0), "")
-                if why:
-                    found.update(dict.fromkeys(shards, why))
-        return dict(sorted(found.items()))
+        """Return the shards that have a quorum, but would lose it if all of `nodes` failed, each with an explanation."""
+        stopped = set(self.stopped)
+        return {shard: why for shard, why in self._stopped_without(frozenset(nodes)).items() if shard not in stopped}
 
     def places(self, places: Mapping[NodeId, str]) -> list[Loss]:
         """Return the effect of losing each failure domain, sorted by name. `places` maps nodes to zones or hosts, or to ""."""
@@ -81,7 +82,14 @@ class Tolerance:
         for node, place in sorted(places.items()):
             if place:
                 nodes.setdefault(place, []).append(node)
-        return [self._loss(place, tuple(there)) for place, there in sorted(nodes.items())]
+        return [self.loss(place, there) for place, there in sorted(nodes.items())]
+
+    def loss(self, place: str, nodes: Sequence[NodeId]) -> Loss:
+        """Return the effect of losing the failure domain that consists of `nodes`."""
+        there = self._alive.intersection(nodes)
+        spares = [spare for voters, working, _ in self._sets if len(working & there) > (spare := _spare(voters, working))]
+        stops = self._stopped_without(there)
+        return Loss(place, tuple(nodes), max(0, min(spares, default=len(there))), tuple(stops), next(iter(stops.values()), ""))
 
     def misplaced(self, hosts: Mapping[NodeId, Hashable], able: Set[NodeId], factor: int) -> dict[Hashable, set[ShardId]]:
         """Return, by host, the shards that depend on it for their majority although another placement would depend on none.
@@ -91,25 +99,21 @@ class Tolerance:
         factor: the replication factor.
         """
         found: dict[Hashable, set[ShardId]] = {}
-        for voters, shards in self._shards.items():
-            for each in voters:
-                counts = Counter(hosts.get(node, node) for node in each)
-                for host in [host for host, count in counts.items() if count > 1 and 2 * count >= len(each)]:
-                    room = Counter(hosts.get(node, node) for node in each | able).values()
-                    data, system = _can_separate(factor, room), _can_separate(max(factor, TOLERANT_VOTERS_MIN), room)
-                    if avoidable := [shard for shard in shards if (system if shard == SYSTEM_SHARD else data)]:
-                        found.setdefault(host, set()).update(avoidable)
+        for voters, _, shards in self._sets:
+            counts = Counter(hosts.get(node, node) for node in voters)
+            for host in [host for host, count in counts.items() if count > 1 and 2 * count >= len(voters)]:
+                room = Counter(hosts.get(node, node) for node in voters | able).values()
+                data, system = _can_separate(factor, room), _can_separate(max(factor, TOLERANT_VOTERS_MIN), room)
+                if avoidable := [shard for shard in shards if (system if shard == SYSTEM_SHARD else data)]:
+                    found.setdefault(host, set()).update(avoidable)
         return found
 
-    def _loss(self, place: str, nodes: tuple[NodeId, ...]) -> Loss:
-        there = self._alive.intersection(nodes)
-        sets = {each for voters in self._shards if self._spare(voters) >= 0 for each in voters}
-        spares = [spare for each in sets if len(each & there) > (spare := _spare(each, self._alive))]
-        stops = self.without(nodes)
-        return Loss(place, nodes, min(spares, default=len(there)), tuple(stops), next(iter(stops.values()), ""))
-
-    def _spare(self, voters: Voters) -> int:
-        return min(_spare(each, self._alive) for each in voters)
+    def _stopped_without(self, gone: frozenset[NodeId]) -> dict[ShardId, str]:
+        found: dict[ShardId, str] = {}
+        for voters, working, shards in reversed(self._sets):  # the new voters of a joint configuration take precedence
+            if _spare(voters, working - gone) < 0:
+                found.update(dict.fromkeys(shards, _why(voters, self._alive, working, gone)))
+        return dict(sorted(found.items()))
 
 
 def _spare(voters: frozenset[NodeId], alive: frozenset[NodeId]) -> int:
@@ -122,9 +126,13 @@ def _can_separate(voters: int, room: Iterable[int]) -> bool:
     return sum(min(nodes, (voters - 1) // 2) for nodes in room) >= voters
 
 
-def _why(voters: frozenset[NodeId], alive: frozenset[NodeId], gone: frozenset[NodeId]) -> str:
-    away = f", with {_names(voters - alive)} already down" if voters - alive else ""
-    return f"{len(voters & gone)} of its {len(voters)} voters would be lost ({_names(voters & gone)}){away}"
+def _why(voters: frozenset[NodeId], alive: frozenset[NodeId], working: frozenset[NodeId], gone: frozenset[NodeId]) -> str:
+    states = (("down", voters - alive), ("out of service", (voters & alive) - working))
+    already = " and ".join(f"{_names(nodes)} already {state}" for state, nodes in states if nodes)
+    if _spare(voters, working) < 0:
+        return f"it has no majority of its {len(voters)} voters, with {already}"
+    lost = f"{len(working & gone)} of its {len(voters)} voters would be lost ({_names(working & gone)})"
+    return f"{lost}, with {already}" if already else lost
 
 
 def _names(nodes: Iterable[NodeId]) -> str:

@@ -492,6 +492,10 @@ class GetStatusResponse(_message.Message):
     RETIRED_COPIES_FIELD_NUMBER: _builtins.int
     HAS_COPIES_FIELD_NUMBER: _builtins.int
     REPLICAS_INCOMPLETE_FIELD_NUMBER: _builtins.int
+    VOTER_SETS_FIELD_NUMBER: _builtins.int
+    REPLICAS_REPLAYING_FIELD_NUMBER: _builtins.int
+    DISK_FULL_FIELD_NUMBER: _builtins.int
+    SHARDS_LED_WITHOUT_SPACE_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """The cluster's ID, derived from the names and addresses of its initial nodes. Clusters that were created with the same
     settings have the same ID.
@@ -512,7 +516,7 @@ class GetStatusResponse(_message.Message):
     """The version of the shard map."""
     healthy: _builtins.bool
     """Whether the cluster is healthy. This is true if the serving node has loaded the cluster metadata, and `shards_leaderless`,
-    `shards_under_replicated`, `replicas_lagging` and `peer_problems` are all empty.
+    `shards_under_replicated`, `replicas_lagging`, `replicas_replaying` and `peer_problems` are all empty.
     """
     documents_in_memory: _builtins.int
     """The number of documents in memory on the serving node."""
@@ -543,6 +547,8 @@ class GetStatusResponse(_message.Message):
     """When the serving node's last safety copy (see SaveSafetyCopy) expires, in Unix milliseconds, or 0 if it has none."""
     has_copies: _builtins.bool
     """Whether the serving node has a replica, running or stopped, or a retired copy. False before release 0.5."""
+    disk_full: _builtins.bool
+    """Whether the serving node rejects commands because it is out of disk space. Unset before release 0.5."""
     @_builtins.property
     def shards_leaderless(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The shards for which the serving node knows no leader."""
@@ -626,6 +632,18 @@ class GetStatusResponse(_message.Message):
     def replicas_incomplete(self) -> _containers.RepeatedCompositeFieldContainer[Global___IncompleteReplicas]:
         """The shards of which the serving node is a voter but does not have a complete copy. Empty before release 0.5."""
 
+    @_builtins.property
+    def voter_sets(self) -> _containers.RepeatedCompositeFieldContainer[Global___VoterSet]:
+        """The voters of all shards, according to the latest configurations that the serving node knows. Empty before release 0.5."""
+
+    @_builtins.property
+    def replicas_replaying(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplayingReplica]:
+        """The serving node's replicas that are replaying their log. Empty before release 0.5."""
+
+    @_builtins.property
+    def shards_led_without_space(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The shards that the serving node leads while `disk_full` is true. They reject commands until their leadership has moved."""
+
     def __init__(
         self,
         *,
@@ -666,14 +684,90 @@ class GetStatusResponse(_message.Message):
         retired_copies: _abc.Iterable[Global___RetiredCopy] | None = ...,
         has_copies: _builtins.bool = ...,
         replicas_incomplete: _abc.Iterable[Global___IncompleteReplicas] | None = ...,
+        voter_sets: _abc.Iterable[Global___VoterSet] | None = ...,
+        replicas_replaying: _abc.Iterable[Global___ReplayingReplica] | None = ...,
+        disk_full: _builtins.bool | None = ...,
+        shards_led_without_space: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_disk_full", b"_disk_full", "archive", b"archive", "disk_full", b"disk_full", "maintenance", b"maintenance", "recent_work", b"recent_work", "secrets", b"secrets"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voters_missing", b"voters_missing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk_full", b"_disk_full", "alarms_held", b"alarms_held", "archive", b"archive", "cluster_id", b"cluster_id", "code_lost", b"code_lost", "copies", b"copies", "copies_wanted", b"copies_wanted", "disk_full", b"disk_full", "documents_ahead_ms", b"documents_ahead_ms", "documents_in_memory", b"documents_in_memory", "documents_right_in_ms", b"documents_right_in_ms", "expiries", b"expiries", "failure_domains", b"failure_domains", "failures_tolerated", b"failures_tolerated", "has_copies", b"has_copies", "healthy", b"healthy", "maintenance", b"maintenance", "node_id", b"node_id", "nodes_alive", b"nodes_alive", "nodes_total", b"nodes_total", "peer_problems", b"peer_problems", "python_version", b"python_version", "recent_work", b"recent_work", "recovery_unfinished", b"recovery_unfinished", "replicas_incomplete", b"replicas_incomplete", "replicas_lagging", b"replicas_lagging", "replicas_replaying", b"replicas_replaying", "retired_copies", b"retired_copies", "safety_copies_until_ms", b"safety_copies_until_ms", "secrets", b"secrets", "shard_map_version", b"shard_map_version", "shards_changing", b"shards_changing", "shards_leaderless", b"shards_leaderless", "shards_led_without_space", b"shards_led_without_space", "shards_reserved", b"shards_reserved", "shards_total", b"shards_total", "shards_under_replicated", b"shards_under_replicated", "shards_without_quorum", b"shards_without_quorum", "uptime_ms", b"uptime_ms", "version", b"version", "voter_sets", b"voter_sets", "voters_missing", b"voters_missing"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__disk_full: _TypeAlias = _typing.Literal["disk_full"]  # noqa: Y015
+    _WhichOneofArgType__disk_full: _TypeAlias = _typing.Literal["_disk_full", b"_disk_full"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__disk_full) -> _WhichOneofReturnType__disk_full | None: ...
+
+Global___GetStatusResponse: _TypeAlias = GetStatusResponse  # noqa: Y015
+
+@_typing.final
+class VoterSet(_message.Message):
+    """Shards that have their voters on the same nodes."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VOTERS_FIELD_NUMBER: _builtins.int
+    OUTGOING_FIELD_NUMBER: _builtins.int
+    SHARDS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def voters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes of the voters."""
+
+    @_builtins.property
+    def outgoing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes of the old voters, if the configuration is joint."""
+
+    @_builtins.property
+    def shards(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The shards."""
+
+    def __init__(
+        self,
+        *,
+        voters: _abc.Iterable[_builtins.str] | None = ...,
+        outgoing: _abc.Iterable[_builtins.str] | None = ...,
+        shards: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["outgoing", b"outgoing", "shards", b"shards", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___GetStatusResponse: _TypeAlias = GetStatusResponse  # noqa: Y015
+Global___VoterSet: _TypeAlias = VoterSet  # noqa: Y015
+
+@_typing.final
+class ReplayingReplica(_message.Message):
+    """A replica that has yet to apply committed entries from an earlier term, or from before its process started."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_ID_FIELD_NUMBER: _builtins.int
+    APPLIED_INDEX_FIELD_NUMBER: _builtins.int
+    COMMIT_INDEX_FIELD_NUMBER: _builtins.int
+    LEADS_FIELD_NUMBER: _builtins.int
+    shard_id: _builtins.int
+    """The shard ID."""
+    applied_index: _builtins.int
+    """The index of the last applied entry."""
+    commit_index: _builtins.int
+    """The index of the last committed entry."""
+    leads: _builtins.bool
+    """Whether the replica is the leader. Requests to the shard then wait for the replay."""
+    def __init__(
+        self,
+        *,
+        shard_id: _builtins.int = ...,
+        applied_index: _builtins.int = ...,
+        commit_index: _builtins.int = ...,
+        leads: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "commit_index", b"commit_index", "leads", b"leads", "shard_id", b"shard_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplayingReplica: _TypeAlias = ReplayingReplica  # noqa: Y015
 
 @_typing.final
 class RetiredCopy(_message.Message):
@@ -1381,6 +1475,9 @@ class ArchiveProgress(_message.Message):
     UNIDENTIFIED_FIELD_NUMBER: _builtins.int
     SHARDS_WITHOUT_PACKS_FIELD_NUMBER: _builtins.int
     RESTORABLE_FIELD_NUMBER: _builtins.int
+    LOCATION_FIELD_NUMBER: _builtins.int
+    KEY_FILE_FIELD_NUMBER: _builtins.int
+    MACHINE_CREDENTIALS_FIELD_NUMBER: _builtins.int
     lag_ms: _builtins.int
     """The archive lag in milliseconds: the age of the oldest unarchived command in the shards that the node leads, or 0 if there is
     none.
@@ -1409,6 +1506,14 @@ class ArchiveProgress(_message.Message):
     """Whether the node has yet to determine the ID of the archive in the object store. The node uploads nothing until it knows
     that ID.
     """
+    location: _builtins.str
+    """The node's `archive` setting. This field and the next two are empty unless the caller is an operator, and before release
+    0.5.
+    """
+    key_file: _builtins.str
+    """The node's `archive_key_file` setting."""
+    machine_credentials: _builtins.bool
+    """Whether the node's `archive_credentials` setting is `machine`."""
     @_builtins.property
     def shards_cut(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The shards whose archived log has a gap. A gap arises if the object store is unavailable for so long that the node
@@ -1449,10 +1554,13 @@ class ArchiveProgress(_message.Message):
         unidentified: _builtins.bool = ...,
         shards_without_packs: _abc.Iterable[_builtins.int] | None = ...,
         restorable: _abc.Iterable[Global___RestorableShard] | None = ...,
+        location: _builtins.str = ...,
+        key_file: _builtins.str = ...,
+        machine_credentials: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_id", b"archive_id", "ended", b"ended", "files_to_fetch", b"files_to_fetch", "keeps_versions", b"keeps_versions", "lacks_files", b"lacks_files", "lag_ms", b"lag_ms", "replaces", b"replaces", "restorable", b"restorable", "shards_cut", b"shards_cut", "shards_without_base", b"shards_without_base", "shards_without_packs", b"shards_without_packs", "trouble", b"trouble", "unidentified", b"unidentified"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_id", b"archive_id", "ended", b"ended", "files_to_fetch", b"files_to_fetch", "keeps_versions", b"keeps_versions", "key_file", b"key_file", "lacks_files", b"lacks_files", "lag_ms", b"lag_ms", "location", b"location", "machine_credentials", b"machine_credentials", "replaces", b"replaces", "restorable", b"restorable", "shards_cut", b"shards_cut", "shards_without_base", b"shards_without_base", "shards_without_packs", b"shards_without_packs", "trouble", b"trouble", "unidentified", b"unidentified"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1574,14 +1682,14 @@ class FailureDomain(_message.Message):
     cluster tolerates the loss of the whole domain, this is the number of live nodes in the domain.
     """
     why: _builtins.str
-    """A human-readable explanation of why the first shard in `shards_stopped` would lose its quorum."""
+    """A human-readable explanation of why the first shard in `shards_stopped` would have no quorum."""
     @_builtins.property
     def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes in the domain, including dead ones, sorted by name."""
 
     @_builtins.property
     def shards_stopped(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """The shards that would lose their quorum if the whole domain failed."""
+        """The shards that would have no quorum if the whole domain failed, including those that have none already."""
 
     @_builtins.property
     def shards_misplaced(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:

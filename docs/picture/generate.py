@@ -24,7 +24,7 @@ from rich.text import Text
 
 from cluster.cli.overview import overview
 from cluster.local.local_cluster import environment_of_children
-from cluster.overview.findings import findings
+from cluster.overview.verdict import diagnose
 
 RECORDING: Final = Path(__file__).with_name("recording.json")
 PICTURE: Final = Path(__file__).with_name("failover.svg")
@@ -106,7 +106,7 @@ def render(recording: Recording) -> str:
         console.print(_prompt(command))
         console.print(output, end="")
     console.print(_prompt("moot status"))
-    console.print(overview({**recording.status, "findings": findings(recording.status, recording.now_ms)}))
+    console.print(overview(diagnose(recording.status, recording.now_ms, whole=False)))
     return console.export_svg(title="", theme=THEME, code_format=TEMPLATE, unique_id="t")
 
 

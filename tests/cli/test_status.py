@@ -3,23 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from cluster.cli.overview import not_shown
 from cluster.client import HandshakeFailed
 from cluster.command_errors import Exit
 from cluster.errors import NotLeader, PermissionDenied, Unavailable
 from cluster.overview.calls import Place, ask_one
-from cluster.overview.findings import MEMORY_FREE_LOW, findings
+from cluster.overview.findings import MEMORY_FREE_LOW
 from cluster.overview.words import size
 from tests.cli.scripted import ScriptedNode, scripted
 from tests.cli.terminal import Finished, called
+from tests.overview.facts import cluster_of, findings
 
 GB = 1 << 30
 SETTLED = {"node_id": "n1", "automatic": True, "settled": True, "nodes": [{"node_id": "n1"}]}
+VOTERS = [{"voters": ["n1", "n2", "n3"], "shards": [0, 1, 2, 3]}]
 
 
 async def typed(nodes: list[ScriptedNode], folder: Path, *arguments: str) -> Finished:
@@ -133,7 +135,7 @@ async def test_only_complete_copies_count(
     tmp_path: Path, missing: dict[str, str], copies: int, tolerated: int, about: list[str]
 ) -> None:
     async with scripted("n1", "n2", "n3") as nodes:
-        well(nodes, copies=3, copies_wanted=3)
+        well(nodes, copies=3, copies_wanted=3, voter_sets=VOTERS)
         for node in nodes:
             if node.name in missing:
                 row = {"missing": f"MISSING_DATA_{missing[node.name]}", "voters": ["n1", "n2", "n3"], "shards": [2]}
@@ -148,7 +150,7 @@ async def test_only_complete_copies_count(
 async def test_history_is_not_lost_while_a_voter_is_down(tmp_path: Path) -> None:
     async with scripted("n1", "n2") as nodes:
         row = {"missing": "MISSING_DATA_UNAVAILABLE_HISTORY", "voters": ["n1", "n2", "n3"], "shards": [2]}
-        well(nodes, copies=2, copies_wanted=3, replicas_incomplete=[row])
+        well(nodes, copies=2, copies_wanted=3, voter_sets=VOTERS, replicas_incomplete=[row])
         data = (await typed(nodes, tmp_path, "--json")).json
     assert (data["copies"], data["shards_history_lost"]) == (0, [])
 
@@ -223,8 +225,8 @@ async def test_a_cluster_in_which_nodes_do_not_understand_each_other_is_not_heal
         }
         assert found.json["peer_problems"] == [{"node_id": "n3", "peer": "n2", "why": problem["why"]}]
         assert [each["text"] for each in found.json["findings"]] == [
-            "n3 lags on shards 1, 2 and has accepted no entries from n2 for 9.0 s",
             f"n3 and n2 cannot communicate: {problem['why']}",
+            "n3 lags on shards 1, 2 and has accepted no entries from n2 for 9.0 s",
         ]
 
 
@@ -299,7 +301,7 @@ async def test_many_nodes_and_shards_are_listed_accurately(tmp_path: Path) -> No
         text = " ".join((await typed(nodes, tmp_path)).out.split())
     assert "shards 8, 16 without quorum" in text
     assert "shards 3, 4: 1 waiting, 1 unknown" in text
-    assert "shards 0, 1 would stop: for shard 0, 2 of its 4 voters" in text
+    assert "shards 8, 16 would remain unavailable; shards 0, 1 would stop" in text
     assert text.index("n2 ") < text.index("n10 ")
 
 
@@ -363,8 +365,34 @@ async def test_status_without_any_answer_gives_exit_code_3(tmp_path: Path) -> No
     assert (found.code, found.json["state"], found.json["healthy"]) == (Exit.UNREACHABLE, "unreachable", False)
 
 
-def test_without_any_answer_the_next_step_names_the_restore() -> None:
-    assert "moot backup restore" in not_shown({"state": "unreachable"}).next_step
+def test_without_any_answer_the_next_step_names_the_restore_and_no_command_for_local_clusters(tmp_path: Path) -> None:
+    for command in ("status",), ("shards", "list"), ("space", "list"):
+        assert "moot up" not in (error := called(*command, "--address", "127.0.0.1:9", cwd=tmp_path).err)
+        assert "check that the nodes are running" in error
+        assert ("moot backup restore" in " ".join(error.split())) == (command == ("status",))
+
+
+async def test_wait_healthy_shows_the_progress_of_a_replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.cli.status.PROGRESS_S", 0.0)
+    async with scripted("n1") as nodes:
+        well(nodes)
+        done = said(nodes[0], "GetStatus")
+        rows = [{"shard_id": 2, "applied_index": applied, "commit_index": 900, "leads": True} for applied in (100, 700)]
+        nodes[0].answers["GetStatus"] = [*[done | {"replicas_replaying": [row]} for row in rows], done]
+        found = await typed(nodes, tmp_path, "--wait-healthy")
+    assert found.code == Exit.DONE
+    assert re.findall(r"replaying the log of shard 2: (\d+) entries", found.err) == ["800", "200"]
+
+
+async def test_the_voters_of_an_older_node_come_from_its_list_of_shards(tmp_path: Path) -> None:
+    async with scripted("n1", "n2", "n3", "n4") as nodes:
+        well(nodes, copies=3, copies_wanted=3, failure_domains=[{"label": "zone", "name": "a", "nodes": ["n1"]}])
+        roles = {"n1": "LEADER", "n2": "VOTER", "n3": "VOTER", "n4": "LEARNER"}
+        replicas = [{"node_id": node, "role": f"REPLICA_ROLE_{role}"} for node, role in roles.items()]
+        nodes[0].answers["ListShards"] = [{"shards": [{"shard_id": 1, "replicas": replicas}]}]
+        said(nodes[0], "ListNodes")["nodes"][2]["vitals"] = {"disk_free_bytes": 1, "disk_free_bytes_min": GB}
+        data = (await typed(nodes, tmp_path, "--json")).json
+    assert (data["copies"], data["failures_tolerated"], data["failure_domains"][0]["shards_stopped"]) == (2, 0, [1])
 
 
 def test_certificates_that_expire_are_named_in_time() -> None:
@@ -384,28 +412,6 @@ def test_certificates_that_expire_are_named_in_time() -> None:
     assert (severity, "3 days" in text) == ("note", True)
     ((severity, text),) = found("issuer:acme", -1)
     assert (severity, "for acme has expired" in text) == ("warning", True)
-
-
-def cluster_of(**row: Any) -> dict[str, Any]:
-    """The data of `moot status` for a cluster with one node. row: the known values of the node."""
-    names = ("clock_ahead_ms", "disk_free_bytes", "disk_free_bytes_min", "memory_bytes", "memory_free_bytes", "files_short")
-    names += ("version", "python_version")
-    node = {"node_id": "n1", "state": "alive", "gateway_address": "h:1", **dict.fromkeys(names), **row}
-    lists = ("shards_without_quorum", "shards_leaderless", "shards_under_replicated", "halted", "unreachable")
-    lists += ("replicas_lagging", "peer_problems", "recent_work", "expiries", "voters_missing", "recovery_unfinished")
-    placement: dict[str, Any] = {"standstill": None, "automatic": True, "shards": [], "remaining_ms": None}
-    return {
-        **{name: [] for name in lists},
-        "documents_ahead_ms": 0,
-        "copies": 3,
-        "copies_wanted": 3,
-        "archive": None,
-        "secrets": None,
-        "alarms_held": False,
-        "maintenance": None,
-        "placement": placement,
-        "nodes": [node],
-    }
 
 
 def test_documents_that_are_ahead_of_the_clocks_are_a_finding() -> None:
@@ -520,7 +526,7 @@ def test_lost_logs_may_explain_a_shard_without_a_leader(state: str, option: str)
     assert next_step.endswith(f"moot shards recover {option} --dry-run")
 
 
-@pytest.mark.parametrize(("corrupt", "recoveries"), [(0, 0), (4, 4)])
+@pytest.mark.parametrize(("corrupt", "recoveries"), [(0, 0), (4, 3)])
 def test_no_recovery_is_recommended_if_the_system_shard_cannot_record_it(corrupt: int, recoveries: int) -> None:
     row = {"node_id": "n2", "raft_index": 0, "cause": "checksum mismatch"}
     halted = [row | {"shard": corrupt, "kind": "only_copy"}, row | {"shard": 3, "kind": "only_voter"}]

@@ -6,10 +6,9 @@ from typing import Any
 
 from google.protobuf.json_format import ParseDict
 
-from cluster.overview.findings import findings
 from cluster.overview.slowness import slowness_row
 from cluster.v1 import admin_pb2
-from tests.cli.test_status import cluster_of
+from tests.overview.facts import cluster_of, findings
 
 
 def told(node: str, **work: Any) -> dict[str, Any]:

@@ -45,22 +45,19 @@ def test_so_many_failures_and_no_more_stop_no_shard_whichever_nodes_fail(case: t
 
 
 @given(clusters, st.lists(st.sampled_from(["", "x", "y"]), min_size=len(NODES), max_size=len(NODES)))
-def test_a_place_may_be_lost_when_nothing_that_runs_would_stop(
+def test_a_place_may_be_lost_when_every_shard_would_run_without_it(
     case: tuple[list[Voters], frozenset[NodeId]], where: list[str]
 ) -> None:
     shards, alive = case
     places = dict(zip(NODES, where, strict=True))
-    running = {ShardId(number): each for number, each in enumerate(shards) if runs(each, alive)}
     for loss in Tolerance(enumerate(shards), alive).places(places):  # type: ignore[arg-type]
         there = [node for node in NODES if places[node] == loss.place]
         assert loss.nodes == tuple(there)
-        assert loss.stops == tuple(shard for shard, each in running.items() if not runs(each, alive - set(there)))
+        assert loss.stops == tuple(shard for shard, each in enumerate(shards) if not runs(each, alive - set(there)))
         assert bool(loss.why) == bool(loss.stops)
         answering = sorted(alive.intersection(there))
-        fatal = [
-            len(lost) for lost in subsets(answering) if not all(runs(each, alive - set(lost)) for each in running.values())
-        ]
-        assert loss.failures_tolerated == min(fatal, default=len(answering) + 1) - 1
+        fatal = [len(lost) for lost in subsets(answering) if not all(runs(each, alive - set(lost)) for each in shards)]
+        assert loss.failures_tolerated == max(0, min(fatal, default=len(answering) + 1) - 1)
 
 
 def test_what_is_away_already_counts_and_is_named() -> None:

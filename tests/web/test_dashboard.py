@@ -156,6 +156,7 @@ def test_commands_in_next_steps_can_be_copied() -> None:
         {"text": ")"},
     ]
     source = resources.files(findings.__package__).joinpath("findings.py").read_text()
+    source += resources.files(findings.__package__).joinpath("remedies.py").read_text()
     steps = re.findall(r'"([^"\n]*\bmoot [a-z][^"\n]*)"', source)
     commands = [part["command"] for step in steps for part in parts_of(step) if "command" in part]
     assert len(commands) >= len(steps) > 5
@@ -166,6 +167,7 @@ def test_shards_that_need_attention_come_first() -> None:
     status = {
         "shards_without_quorum": [7],
         "shards_leaderless": [7, 5],
+        "replicas_replaying": [],
         "halted": [],
         "replicas_lagging": [{"shard": 9}],
         "shards_under_replicated": [7, 9, 2],

@@ -23,6 +23,7 @@
 | `deletion.py` | deletes spaces |
 | `balances.py` | reports the usage of spaces, and funds their balances |
 | `diagnostics.py` | collects a node's data for a support bundle |
+| `replays.py` | reports the replicas of this node that are replaying their log |
 | `recent_work.py` | reports a node's recent load and sources of latency |
 | `settings.py` | reads and changes the settings of spaces |
 | `hosts.py` | changes the host names of spaces |

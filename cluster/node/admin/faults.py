@@ -71,7 +71,7 @@ def _log_rows(core: NodeCore) -> Iterator[Row]:
             continue
         raft = replica.raft
         last_term = raft.term_of(raft.last_index)
-        if replica.health.cause or raft.leader is None or last_term < raft.term:
+        if replica.health.cause or raft.leader is None or last_term < raft.term or not core.routes.is_led(replica.id):
             nodes = dict(raft.configuration.places)
             yield {
                 "shard_id": replica.id,

@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 import platform
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from statistics import median
 
 import cluster
@@ -19,6 +19,7 @@ from cluster.access import Role
 from cluster.config import address_text
 from cluster.core.node_core import NodeCore
 from cluster.core.replicas.lagging import Lagging
+from cluster.empty import NO_ENTRIES
 from cluster.gossip.messages import Load, State
 from cluster.ids import NodeId, Principal, ShardId, name_of
 from cluster.node.admin import retired_copies
@@ -27,6 +28,7 @@ from cluster.node.admin.document_time import documents_ahead
 from cluster.node.admin.incomplete import incomplete_replicas
 from cluster.node.admin.leader_messages import Maintenance
 from cluster.node.admin.recent_work import recent_work
+from cluster.node.admin.replays import replaying_replicas
 from cluster.node.admin.shards import shards_changing
 from cluster.node.membership.membership import NodeStatus
 from cluster.node.resource_usage import MEBIBYTE
@@ -59,12 +61,16 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
     voters = [each async for each in in_pieces(voters_by_shard(core))]
     tolerance = Tolerance(voters, alive)
     stopped = set(tolerance.stopped)
-    no_help = {each.node for each in lagging} | set(context.peer_refusals())
-    useful = Tolerance(voters, alive - no_help) if no_help else tolerance  # they are alive, but do not count toward a quorum
+    no_help = frozenset(each.node for each in lagging).union(context.peer_refusals())
+    # These nodes are alive, but do not count toward a quorum.
+    useful = Tolerance(voters, alive, lambda shard: no_help) if no_help else tolerance
+    replaying = replaying_replicas(context)
+    is_full = bool(core.routes.storage_full or core.files.no_room)
     ahead_ms, right_in_ms = await documents_ahead(core)
     served = not leaderless and not under_replicated and core.metadata.current.version > 0
     access = core.metadata.current.access
     is_observer = not access.secure or access.allows(Principal.parse(principal), Role.OBSERVER)
+    is_operator = not access.secure or access.allows(Principal.parse(principal), Role.OPERATOR)
     return {
         "cluster_id": context.cluster_id,
         "node_id": core.node,
@@ -91,9 +97,13 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "copies": useful.copies,
         "replicas_incomplete": await incomplete_replicas(core, voters),
         "copies_wanted": core.metadata.current.placement.replication_factor,
-        "failure_domains": _failure_domains(nodes, tolerance, _misplaced(context, alive, tolerance)),
+        "voter_sets": _voter_sets(voters),
+        "replicas_replaying": replaying,
+        "disk_full": is_full,
+        "shards_led_without_space": sorted(each.id for each in core.replicas.values() if each.leads) if is_full else [],
+        "failure_domains": _failure_domains(nodes, useful, _misplaced(context, alive, tolerance)),
         "shard_map_version": core.router.map.version,
-        "healthy": served and not lagging and not problems,
+        "healthy": served and not lagging and not replaying and not problems,
         "documents_in_memory": sum(len(replica.cache) for replica in core.replicas.values()),
         "uptime_ms": int(context.monotonic_ms() - context.started_ms),
         "shards_changing": shards_changing(core),
@@ -105,7 +115,7 @@ async def get_status(context: AdminContext, request: Row, principal: str) -> Row
         "peer_problems": [{"node_id": node, "why": why} for node, why in problems],
         "documents_ahead_ms": ahead_ms,
         "documents_right_in_ms": right_in_ms,
-        "archive": _archive_progress(core),
+        "archive": _archive_progress(core, context.settings if is_operator else NO_ENTRIES),
         "alarms_held": core.metadata.current.held_alarms.unreleased,
         "secrets": _secrets_status(context),
         "recent_work": recent_work(context, principal),
@@ -203,6 +213,16 @@ def _voters_of(configuration: Configuration) -> Voters:
     return tuple([frozenset(nodes[replica] for replica in each) for each in sets])
 
 
+def _voter_sets(voters: Iterable[tuple[ShardId, Voters]]) -> list[Row]:
+    alike: dict[Voters, list[ShardId]] = {}
+    for shard, halves in voters:
+        alike.setdefault(halves, []).append(shard)
+    return [
+        {"voters": sorted(new), "outgoing": sorted(old[0]) if old else [], "shards": shards}
+        for (new, *old), shards in alike.items()
+    ]
+
+
 def current_maintenance(context: AdminContext) -> Maintenance | None:
     """Return the node or host that is currently in maintenance, if any."""
     settings = context.core.metadata.current.placement
@@ -247,12 +267,15 @@ def _lost_code(core: NodeCore) -> list[Row]:
     return sorted(rows.values(), key=lambda row: not row["current"])[:LOST_CODE_SHOWN_MAX]
 
 
-def _archive_progress(core: NodeCore) -> Row | None:
-    """Return this node's archiving progress, or None if it has no archive."""
+def _archive_progress(core: NodeCore, settings: Mapping[str, str] = NO_ENTRIES) -> Row | None:
+    """Return this node's archiving progress, or None if it has no archive. settings: those that the caller may see."""
     archiver = core.archiver
     if archiver is None:
         return None
     return {
+        "location": settings.get("archive", ""),
+        "key_file": settings.get("archive_key_file", ""),
+        "machine_credentials": settings.get("archive_credentials") == "machine",
         "lag_ms": round(archiver.lag_ms(core.now_ms)),
         "trouble": archiver.trouble,
         "ended": archiver.ended,

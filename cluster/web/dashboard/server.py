@@ -64,7 +64,16 @@ STOP_TIMEOUT_S: Final = 1
 DOCUMENTS_SHOWN_MAX: Final = 100
 SPACES_WITH_ERRORS_MAX: Final = 50
 ERRORS_SHOWN_MAX: Final = 20
-STATUS_LEFT_OUT: Final = ("placement", "replicas_lagging", "shards_changing", "peer_problems", "halted", "recent_work")
+STATUS_LEFT_OUT: Final = (
+    "placement",
+    "replicas_lagging",
+    "shards_changing",
+    "peer_problems",
+    "halted",
+    "recent_work",
+    "voter_sets",
+    "replicas_replaying",
+)
 """Status fields that are omitted, because the UI shows them in another form or they can be large."""
 _STATUSES: Final = {error.reason: status for error, status in STATUSES.items()}
 
@@ -90,7 +99,6 @@ class DashboardServer:
         self._actions = actions
         self._places = places
         self._key = key
-        self._local = local is not None
         self._changed = asyncio.Event()
         self._streams = 0
         self._readings = Readings(places, local, self._notify, lambda: self._streams > 0)
@@ -173,13 +181,12 @@ class DashboardServer:
         """
         status = {**status, "changes": self._actions is not None, "named": not self._key}
         if not status["reachable"]:
-            here = "start them: moot up" if self._local else "check that their machines are running and reachable from here"
             found: list[Row] = [
                 {"severity": "error", "about": "cluster", "text": f"{address}: {error}", "next": []}
                 for address, error in status["errors"].items()
             ]
             for last in found[-1:]:
-                last["next"] = parts_of(status.get("next", here))
+                last["next"] = parts_of(status["next"])
             return {**status, "findings": found}
         kept = {name: value for name, value in status.items() if name not in STATUS_LEFT_OUT}
         kept["busy"] = added_up(status["recent_work"])

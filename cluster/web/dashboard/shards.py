@@ -10,7 +10,7 @@ from cluster.overview.rows import Row, value_of
 
 SHOWN_MAX: Final = 200
 
-CONDITIONS: Final = ("no majority", "no leader", "halted", "lags", "lacks a replica", "changes", "fine")
+CONDITIONS: Final = ("no majority", "no leader", "halted", "replaying", "lags", "lacks a replica", "changes", "fine")
 """The shard conditions, from most to least severe."""
 
 
@@ -21,6 +21,7 @@ def conditions(status: Mapping[str, Any]) -> dict[int, str]:
         status["shards_without_quorum"],
         status["shards_leaderless"],
         [row["shard"] for row in status["halted"]],
+        [row["shard"] for row in status["replicas_replaying"]],
         [row["shard"] for row in status["replicas_lagging"]],
         status["shards_under_replicated"],
         status["shards_changing"],

@@ -275,7 +275,7 @@ def test_a_restore_after_a_heal_has_the_state_of_the_majority() -> None:
     world.run_until(lambda: planting.healed(world))
     store.refuses = lambda name: name.startswith(BASES)
     store.run(300)
-    assert "has no base yet" in findings(world)[-1]
+    assert "has no current base yet" in findings(world)[-1]
     assert plan_restore(Archive(store, "")).healed == [("board", "a")]
     store.refuses = lambda name: False
     until_complete(store)

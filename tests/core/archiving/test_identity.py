@@ -7,7 +7,7 @@ from cluster.archive.objects import Upload
 from cluster.core.archiving.config import ArchiveConfig
 from cluster.core.archiving.uploads import Uploads
 from cluster.node.admin.status import _archive_progress
-from cluster.overview.findings import _archive
+from cluster.overview.archive_findings import archive_findings
 from cluster.overview.status import _archive_row
 from cluster.restore.catalog import Archive
 from cluster.restore.restore import plan_restore
@@ -26,7 +26,7 @@ def findings(world) -> list[str]:
     """What `moot status` says about the archive."""
     nodes = [(name, _archive_progress(node.core)) for name, node in world.nodes.items() if node.up]
     row = _archive_row([GetStatusResponse(node_id=name, archive=progress) for name, progress in nodes])
-    return [each["text"] for each in _archive(row)]
+    return [each["text"] for each in archive_findings(row)]
 
 
 def until_complete(store: Store) -> None:

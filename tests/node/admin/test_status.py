@@ -111,6 +111,7 @@ async def status(node: SimulatedNode, **more: Any) -> dict[str, Any]:
         "nodes": lambda: nodes,
         "peer_refusals": dict,
         "expiries": dict,
+        "settings": {},
         **more,
     }
     return await get_status(
@@ -271,8 +272,11 @@ async def test_a_node_with_an_archive_tells_how_far_that_is() -> None:
     world, store, client = archived(ArchiveConfig(every_ms=100, backlog_bytes=2_000))
     leader = leader_in(world, shard_of(world))
     store.run(500)
-    told = (await status(leader))["archive"]
+    told = (await status(leader, settings={"archive": "s3://b/moot", "archive_credentials": "machine"}))["archive"]
     assert told == {
+        "location": "s3://b/moot",
+        "key_file": "",
+        "machine_credentials": True,
         "lag_ms": 0,
         "trouble": "",
         "ended": "",

@@ -25,33 +25,22 @@ let status = null;
 let shardsShown = SHARDS_FIRST;
 
 const TITLES = {
-  healthy: "The cluster is healthy",
-  unknown: "Not every shard has reported yet",
-  degraded: "All shards are available, but there are problems",
   unreachable: "No node is reachable",
   refused: "You do not have permission to view the cluster status",
 };
-
-function tolerance() {
-  const count = status.failures_tolerated;
-  return status.shards_without_quorum.length ? "quorum lost" : count ? `survives ${plural(count, "more failure")}` : "survives no more failures";
-}
 
 export function showStatus(now) {
   status = now;
   document.body.toggleAttribute("data-changes", status.changes);
   document.body.toggleAttribute("data-named", status.named);
-  const problems = status.findings.filter((each) => each.severity !== "note").length;
-  const idle = new Set([...(status.shards_without_quorum ?? []), ...(status.shards_leaderless ?? [])]).size;
-  const all = idle === status.shards_total;
-  const verdict = status.state === "healthy" && problems ? "degraded" : status.state; // warnings are problems, too
-  const title = !idle ? TITLES[verdict] : all ? "No shard is available" : `${plural(idle, "shard is", "shards are")} unavailable`;
-  const kind = idle || !status.reachable ? "bad" : verdict === "healthy" ? "good" : "warn";
+  const problems = status.findings.filter((each) => each.severity !== "note" && !each.consequence).length;
+  const title = status.summary ?? TITLES[status.state];
+  const kind = !status.reachable || status.shards_unavailable.length ? "bad" : status.healthy && !problems ? "good" : "warn";
   document.title = `${problems ? `(${problems}) ` : ""}moot: ${status.state}`;
   byId("verdict").className = `verdict is-${kind}`;
   put(byId("verdict-title"), [title, kind], () => [sign({ bad: "error", warn: "warning", good: "healthy" }[kind]), title]);
   const facts = status.reachable
-    ? [`${status.nodes_alive} of ${plural(status.nodes_total, "node")}`, plural(status.shards_total, "shard"), tolerance(), `cluster ${status.cluster_id.slice(0, 8)}`]
+    ? [`${status.nodes_alive} of ${plural(status.nodes_total, "node")}`, plural(status.shards_total, "shard"), status.tolerance, `cluster ${status.cluster_id.slice(0, 8)}`]
     : [];
   byId("verdict-facts").textContent = facts.join("  ·  ");
   const before = byId("findings").dataset.shape;
@@ -65,7 +54,7 @@ export function showStatus(now) {
 }
 
 const finding = (each) =>
-  make("li", { className: `finding ${each.severity}` }, state(each.severity), make("div", {}, make("p", { className: "what" }, each.text), each.next.length ? step(each.next) : null));
+  make("li", { className: `finding ${each.severity}` }, each.consequence ? make("span", { className: "quiet" }, "so") : state(each.severity), make("div", {}, make("p", { className: "what" }, each.text), each.next.length ? step(each.next) : null));
 
 export function addSamples(more) {
   samples.push(...more);
@@ -132,7 +121,7 @@ function showNodes() {
   put(byId("domains"), status.failure_domains, () => (status.failure_domains.length === 0 ? [] : table("Failure domains", [
     ["failure domain", (row) => `${row.label} ${row.name}`],
     ["nodes", (row) => row.nodes.join(" ")],
-    ["impact of its loss", (row) => (row.may_be_lost ? state("all shards stay available") : make("span", {}, state("warning"), ` ${plural(row.shards_stopped.length, "shard")} would become unavailable: for shard ${row.shards_stopped[0]}, ${row.why}`))],
+    ["impact of its loss", (row) => (row.may_be_lost ? state(row.impact) : make("span", {}, state("warning"), ` ${row.impact}`))],
   ], status.failure_domains)));
 }
 

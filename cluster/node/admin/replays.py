@@ -1,0 +1,35 @@
+"""Reports the replicas of this node that are still replaying their log, as after a restart, a restore or an election."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from cluster.errors import StorageDamaged
+from cluster.ids import LogIndex
+from cluster.node.admin.context import AdminContext, Row
+from cluster.shard.model.entries import SPLIT_MARK, entry_time_ms
+from cluster.shard.replica import ShardReplica
+
+
+def replaying_replicas(context: AdminContext) -> list[Row]:
+    """Return `GetStatusResponse.replicas_replaying`."""
+    started_ms = context.wall_ms() - (context.monotonic_ms() - context.started_ms)
+    return [
+        {"shard_id": each.id, "applied_index": each.applied, "commit_index": each.raft.commit_index, "leads": each.leads}
+        for each in context.core.replicas.values()
+        if each.apply_waits and each.health.may_apply and _is_old(each, LogIndex(each.applied + 1), started_ms)
+    ]
+
+
+def _is_old(replica: ShardReplica, index: LogIndex, started_ms: float) -> bool:
+    """Return whether an entry was logged before the current term, or before this process started.
+
+    A backlog of later entries is ordinary load, which admission control bounds.
+    """
+    with suppress(StorageDamaged):  # apply finds this too, and halts
+        run = replica.raft.entries(index, index, 0)[0]
+        payload = run.payloads[0]
+        if run.term < replica.raft.term:
+            return True
+        return bool(payload) and payload[0] != SPLIT_MARK and entry_time_ms(payload) < started_ms
+    return False
