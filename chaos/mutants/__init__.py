@@ -52,6 +52,7 @@ letting_in.py      authentication
 tracing.py         request tracing
 endings.py         documents that expire or delete themselves
 transfers.py       exports and imports of spaces
+diagnoses.py       the claims and remedies of `moot status`, in scripted disasters
 disasters.py       isolations, aborts and recoveries, in scripted disasters
 restores.py        restores, audits and retention, in scripted disasters
 
@@ -71,6 +72,7 @@ from chaos.mutants import (
     connections,
     consensus,
     custody,
+    diagnoses,
     disasters,
     documents,
     elections,
@@ -168,6 +170,7 @@ CATALOGUE: tuple[Mutant, ...] = (
     *tracing.MUTANTS,
     *endings.MUTANTS,
     *transfers.MUTANTS,
+    *diagnoses.MUTANTS,
     *disasters.MUTANTS,
     *restores.MUTANTS,
 )

@@ -77,5 +77,6 @@ MEANT: Final[dict[str, tuple[str, ...]]] = {
     "tracing": ("traces",),
     "transfers": ("transfers",),
     "disasters": ("owners", "states", "meanings", "losses", "repairs", "archives", "safety_copies", "copies"),
+    "diagnoses": ("diagnoses", "losses"),
     "restores": ("states", "meanings", "losses", "archives"),
 }

@@ -40,6 +40,7 @@ class SimulatedGossip:
     """The driver that connects one process's real gossip core to the simulated network and clock.
 
     own: the node's address.
+    zone, host: the node's labels.
     known: the cluster's nodes as this node knew them before its process last stopped.
     secrets: the cluster secrets; None in a plain cluster.
     """
@@ -52,6 +53,7 @@ class SimulatedGossip:
         cluster_id: str,
         known: tuple[InitialNode, ...],
         secrets: SimulatedSecrets | None,
+        host: str,
     ) -> None:
         self._node = node
         self._world = node.world
@@ -68,7 +70,7 @@ class SimulatedGossip:
             node=node.name,
             boot_generation=node.generation,
             address=Address(own.host, own.gossip_port, own.peer_port, own.client_port),
-            tags=Tags("", zone),
+            tags=Tags(host, zone),
             seeds=tuple((peer.host, peer.gossip_port) for peer in known if peer.node_id != node.name),
             config=node.world.gossip_config,
             source=node.world.streams.named(f"gossip/{node.name}"),

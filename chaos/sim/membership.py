@@ -86,7 +86,7 @@ class SimulatedMembership:
         self.core = core = node.core
         self.loop = node.world.new_loop(node.run)
         self.secrets = secrets
-        self.gossip = SimulatedGossip(node, listed(node.name), zone, CLUSTER.hex(), known, secrets)
+        self.gossip = SimulatedGossip(node, listed(node.name), zone, CLUSTER.hex(), known, secrets, host)
         core.placement.controller.gossip_liveness = self.gossip.liveness
         keys = node.world.streams.named(f"node/{node.name}/keys")
         self.system_document = system_document = SystemDocumentClient(core, self.ask, keys.randbytes)

@@ -22,6 +22,7 @@ archive_episodes.py    episodes in which the archive keeps its ID but loses data
 base_episodes.py       episodes in which a base counts as complete, but a restore needs more
 cold_episodes.py       episodes in which a restore replays commands that were logged around an offload
 copy_episodes.py       episodes in which only a replica of the parent shard has a child's range
+diagnosis_episodes.py  episodes that test the claims and remedies of `moot status`
 election_episodes.py   episodes in which voters could elect a leader beside a recovered shard
 erasure_episodes.py    episodes in which a survivor ships an old erasure again
 expiry_episodes.py     episodes in which documents with `delete_after` outlive a disaster

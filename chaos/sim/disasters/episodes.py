@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from chaos.checkers.violation import Violation
@@ -16,6 +17,7 @@ from chaos.sim.disasters import (
     base_episodes,
     cold_episodes,
     copy_episodes,
+    diagnosis_episodes,
     election_episodes,
     erasure_episodes,
     expiry_episodes,
@@ -565,6 +567,16 @@ _episode(quiet=True, extra_ms=20_000.0, truncates=True)(remedy_episodes.snapshot
 _episode(quiet=True, extra_ms=20_000.0, truncates=True)(remedy_episodes.system_blocked)
 _episode(shards=2, quiet=True, extra_ms=30_000.0, truncates=True)(remedy_episodes.blocked_on_both_survivors)
 _episode(nodes=4, shards=2, archive=PROMPT, quiet=True, extra_ms=20_000.0)(remedy_episodes.stopped_with_another_shard)
+_diagnosis = partial(_episode, uses_archive=False, quiet=True, extra_ms=75_000.0)
+_diagnosis()(diagnosis_episodes.status_without_node)
+_diagnosis()(diagnosis_episodes.status_without_majority)
+_diagnosis(archive=PROMPT)(diagnosis_episodes.status_with_newer_archive)
+_diagnosis()(diagnosis_episodes.status_with_full_disk)
+_diagnosis()(diagnosis_episodes.status_of_one_host)
+_diagnosis(nodes=6, shards=2)(diagnosis_episodes.status_without_host)
+_diagnosis(nodes=4, shards=2)(diagnosis_episodes.status_of_drawn_faults)
+_diagnosis(archive=PROMPT)(diagnosis_episodes.status_during_replay)
+_diagnosis(archive=PROMPT)(diagnosis_episodes.corrupt_voter_beside_learners)
 _episode(nodes=4, archive=COLD)(plan_episodes.damaged_pack)
 _episode(archive=FREQUENT_BASES)(plan_episodes.damaged_newest_bases)
 _episode(archive=COLD)(plan_episodes.damaged_pack_of_base)

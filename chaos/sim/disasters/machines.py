@@ -35,6 +35,7 @@ class Machines(Observer):
 
     cluster: the ID of the current cluster. A restore creates a new cluster.
     destroyed: the machines that are permanently lost.
+    labels: the zone and host label with which a node starts, if it is not in the default zone.
     """
 
     world: DisasterWorld
@@ -43,6 +44,7 @@ class Machines(Observer):
         super().__init__(world)
         self.cluster = bytes(16)
         self.destroyed: set[NodeId] = set()
+        self.labels: dict[NodeId, str] = {}
         self.admins: dict[NodeId, SimulatedAdmin] = {}
         self.safety_copies: dict[NodeId, MemorySafetyCopies] = {}
         self._way = SimulatedWay((), lambda principal: {}, world=world)
@@ -59,7 +61,8 @@ class Machines(Observer):
         def keep(nodes: Nodes) -> None:
             self._known[node.name] = as_initial_nodes(nodes) or self._known[node.name]
 
-        node.membership = SimulatedMembership(node, ZONE, self._known[node.name], keep)
+        label = self.labels.get(node.name, "")
+        node.membership = SimulatedMembership(node, label or ZONE, self._known[node.name], keep, host=label)
         self.safety_copies.setdefault(node.name, MemorySafetyCopies(lambda: node.disk))
         self.admins[node.name] = SimulatedAdmin(self.world, node, node.membership)
         self.world.stores.configure(node)

@@ -70,6 +70,8 @@ class HaltingNode(SimulatedNode):
     def note(self, shard: int, index: int, offset: int, command: LogCommand) -> None:
         world = self.world
         world.ran(self, shard, index, offset, command)
+        self._applying_ms += world.command_ms
+        self._working_ms += world.command_ms
         if (needs := world.runaways.get(halting_number(command))) is not None:
             world.runaways_run.add((self.name, halting_number(command)))
             self._run_away(needs.get(self.name, math.inf))
@@ -129,6 +131,7 @@ class DisasterWorld(World):
     command never finishes.
     raising: the (node, command number) pairs at which an exception is raised once.
     runaways_run: the (node, command number) pairs of the runaway commands that have started.
+    command_ms: the time that every command takes.
     loop: the event loop for the clients, the operator and the disasters.
     """
 
@@ -144,6 +147,7 @@ class DisasterWorld(World):
         self.runaways: dict[int, dict[NodeId, float]] = {}
         self.runaways_run: set[tuple[NodeId, int]] = set()
         self.raising: set[tuple[NodeId, int]] = set()
+        self.command_ms = 0.0
         self.loop = SimulatedLoop(self)
         self.loop.handled = (ClusterError, Interrupted)
         super().__init__(scenario)

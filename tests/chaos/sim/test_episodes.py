@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from chaos.mutants import disasters, restores
+from chaos.mutants import diagnoses, disasters, restores
 from chaos.mutants.meant import MEANT
 from chaos.sim.batch import DISASTERS, SCRIPTED
 from chaos.sim.disasters import plan_episodes
@@ -143,9 +143,14 @@ RARER = (
     "heir_of_abandoned_child_overlooked",
     "cause_one_entry_early",
     "urgent_base_not_advanced",
+    "decommission_without_spare_node",
+    "shared_host_overlooked",
+    "learner_overlooked",
 )
 """Variants of the other planted bugs. A gating run has no time for them, nor for most episodes without a planted bug."""
-BUGS = {mutant.name: mutant for mutant in (*disasters.MUTANTS, *restores.MUTANTS) if mutant.reach.first is None}
+BUGS = {
+    mutant.name: mutant for mutant in (*diagnoses.MUTANTS, *disasters.MUTANTS, *restores.MUTANTS) if mutant.reach.first is None
+}
 PLANTED = share(sorted(BUGS, key=RARER.__contains__), len(BUGS) - len(RARER))
 WITH_BUG = [episode for episode, suite in SCRIPTED.items() if any(BUGS[name].reach.suite is suite for name in PLANTED)]
 PLAYED = [*WITH_BUG, *share([episode for episode in SCRIPTED if episode not in WITH_BUG], 1)]
