@@ -45,7 +45,7 @@ def full_disk_overlooked(patch: Patch) -> None:
 
 @mutant("copies on one host count as protection against its loss", in_episode("status-of-one-host"), checker=CHECKER)
 def shared_host_overlooked(patch: Patch) -> None:
-    patch.set(ClusterModel, "vital_machines", property(lambda cluster: []))
+    patch.set(ClusterModel, "vital_hosts", property(lambda cluster: []))
 
 
 @mutant("a replaying shard counts as available", in_episode("status-during-replay"), checker=CHECKER)

@@ -17,14 +17,13 @@ from cluster.overview.rows import Row
 from cluster.overview.words import natural_order
 from cluster.placement.tolerance import Tolerance, Voters
 
-LOOPBACK: Final = "(loopback)"
-"""The machine of nodes that have no `host` label because they listen on loopback. No label can have this value."""
+_LOOPBACK: Final = ("127.", "localhost:", "[::1]:")
 _RUNNING_KINDS: Final = frozenset({"parked", "split"})
 """The kinds of halt in which the replica still serves its other documents."""
 
 
 class ClusterModel:
-    """The nodes, machines, shards and copies of a cluster, and what is already wrong with them.
+    """The nodes, hosts, shards and copies of a cluster, and what is already wrong with them.
 
     data: the facts, in the format of `moot status --json`.
     nodes: the row of each node.
@@ -111,23 +110,29 @@ class ClusterModel:
         """Return the shards that have a voter on one of these nodes."""
         return {shard for shard, halves in self.voters.items() if any(half & nodes for half in halves)}
 
-    # -- machines ----------------------------------------------------------------------------------------------------
+    # -- hosts -------------------------------------------------------------------------------------------------------
 
-    def machines(self, nodes: Iterable[NodeId] | None = None) -> list[tuple[str, list[NodeId]]]:
-        """Group nodes, by default all, by machine. Each group has a host label, `LOOPBACK`, or "" if its machine is unknown."""
+    def hosts(self, nodes: Iterable[NodeId]) -> list[tuple[str, list[NodeId]]]:
+        """Group nodes by their host label. A node without one is a group of its own, with an empty label."""
         groups: dict[tuple[str, str], list[NodeId]] = {}
-        for node in sorted(self.nodes if nodes is None else nodes, key=natural_order):
-            row = self.nodes[node]
-            is_local = row["gateway_address"].startswith(("127.", "localhost:", "[::1]:"))
-            machine = row["labels"].get("host") or (LOOPBACK if is_local else "")
-            groups.setdefault((machine, "" if machine else node), []).append(node)
-        return [(machine, there) for (machine, _), there in groups.items()]
+        for node in sorted(nodes, key=natural_order):
+            host = self.nodes[node]["labels"].get("host", "")
+            groups.setdefault((host, "" if host else node), []).append(node)
+        return [(host, there) for (host, _), there in groups.items()]
 
     @property
-    def vital_machines(self) -> list[str]:
-        """The machines with several nodes whose loss would stop a shard or take its last complete copy."""
-        shared = [(machine, set(there)) for machine, there in self.machines() if len(there) > 1]
-        return [machine for machine, there in shared if self.tolerance.without(there) or self.last_copies_on(there)]
+    def vital_hosts(self) -> list[str]:
+        """The hosts with several nodes whose loss would stop a shard or take its last complete copy."""
+        shared = [(host, set(there)) for host, there in self.hosts(self.nodes) if len(there) > 1]
+        return [host for host, there in shared if self.tolerance.without(there) or self.last_copies_on(there)]
+
+    @property
+    def is_local(self) -> bool:
+        """Whether all nodes share a machine without having a host label, because they listen on loopback."""
+        rows = self.nodes.values()
+        return bool(rows) and all(
+            not row["labels"].get("host") and row["gateway_address"].startswith(_LOOPBACK) for row in rows
+        )
 
     @property
     def shared_copies(self) -> dict[str, set[ShardId]]:

@@ -9,7 +9,7 @@ from cluster.ids import NodeId
 from cluster.overview import remedies
 from cluster.overview.finding import Finding, finding
 from cluster.overview.halts import text_of
-from cluster.overview.model import LOOPBACK, ClusterModel
+from cluster.overview.model import ClusterModel
 from cluster.overview.rows import Row
 from cluster.overview.words import counted, duration, natural_order, numbers, size
 
@@ -42,11 +42,11 @@ def _error(about: str, text: str, next_step: str = "") -> Finding:
 def _nodes_down(model: ClusterModel) -> Iterator[Finding]:
     """Report the nodes that are down or silent. A host whose nodes are all down for no known reason is one finding."""
     absent = model.down | model.silent
-    for machine, nodes in model.machines():
+    for host, nodes in model.hosts(model.nodes):
         explained = {node: _explained(model, node) for node in nodes if node in absent}
-        if machine != LOOPBACK and len(explained) == len(nodes) > 1 and not any(explained.values()):
-            text = f"host {machine} ({', '.join(nodes)}) {'is down' if model.silent.isdisjoint(nodes) else 'does not answer'}"
-            yield _error("node", text, remedies.for_down_nodes(model, nodes, machine))
+        if len(explained) == len(nodes) > 1 and not any(explained.values()):
+            text = f"host {host} ({', '.join(nodes)}) {'is down' if model.silent.isdisjoint(nodes) else 'does not answer'}"
+            yield _error("node", text, remedies.for_down_nodes(model, nodes, host))
             continue
         for node, found in explained.items():
             yield found or _error("node", _absence(model.nodes[node]), remedies.for_down_nodes(model, [node], ""))
@@ -94,8 +94,8 @@ def out_of_files(node: NodeId) -> Finding:
 
 
 def _full_disks(model: ClusterModel) -> Iterator[Finding]:
-    """Report one finding for each machine. The lag of its replicas and the moves that wait for it are not reported."""
-    for _, nodes in model.machines(model.full):
+    """Report one finding for each host. The lag of its replicas and the moves that wait for it are not reported."""
+    for _, nodes in model.hosts(model.full):
         free, least = (model.nodes[nodes[0]][key] for key in ("disk_free_bytes", "disk_free_bytes_min"))
         text = f"{', '.join(nodes)}: the disk is full"
         if free is not None and least is not None and free < least:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from cluster.overview.finding import Finding
 from cluster.overview.findings import SLOW, findings
-from cluster.overview.model import LOOPBACK, ClusterModel
+from cluster.overview.model import ClusterModel
 from cluster.overview.rows import Row
 from cluster.overview.words import counted, natural_order, numbers
 
@@ -65,8 +65,10 @@ def _tolerance(model: ClusterModel) -> str:
         return f"{numbers(sorted(model.unavailable))} {what}"
     count = model.failures_tolerated
     text = f"survives {counted(count, 'more failure') if count else 'no more failures'}"
-    if count and (vital := model.vital_machines):
-        text += ", but not the loss of " + ("its machine" if LOOPBACK in vital else f"host {' or '.join(vital)}")
+    if count and model.is_local:
+        text += ", but not the loss of its machine"
+    elif count and (vital := model.vital_hosts):
+        text += f", but not the loss of host {' or '.join(vital)}"
     if model.data.get("replicas_incomplete") and model.lacks_copies:
         text += f"; {model.copies} of {model.data['copies_wanted']} copies complete"
     return text
