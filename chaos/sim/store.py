@@ -172,7 +172,7 @@ class SimulatedStore(ObjectStore):
         self._url = "sim://"
         self._cluster = ""
         self._keys = bucket.keys
-        self._root = None
+        self._root = self._endpoint = None
         self._library = SimpleNamespace(exceptions=SimpleNamespace(AlreadyExistsError=NameTaken, BaseError=Refused))
         self._remote = bucket
 

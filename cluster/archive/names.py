@@ -12,6 +12,7 @@
     erased/SHARD-TIMELINE-ENTRY-OFFSET        a marker that this command erased a document (`cluster.archive.erased`)
     hint/KIND-...                             a fact from the log that retention needs (`cluster.archive.hints`)
     restores/N                                a marker that the cluster was restored for the Nth time
+    probe/TOKEN                               an empty object that tests for versioning, and is deleted at once
     key                                       a key check. A node that cannot read it has the wrong key and writes nothing
 
 WRITER stands for NODE-BOOT-NUMBER.
@@ -41,6 +42,7 @@ IDENTITY = f"{NODES}_archive"
 elsewhere.
 """
 RESTORES = "restores/"
+PROBES = "probe/"
 ERASED = "erased/"
 HINTS = "hint/"
 KEY = "key"

@@ -38,6 +38,7 @@
 | `archiving.py`, `object_store.py` | uploads objects to the archive; the client for its object store or directory |
 | `folder_objects.py` | the store of an archive that is a directory |
 | `archive_mount.py` | detects that such a directory is not mounted |
+| `archive_endpoint.py` | detects that the archive's URL leads to a copy at another endpoint |
 | `archive_reads.py` | downloads objects from the archive |
 | `retention.py` | deletes expired objects from the archive |
 | `base_checks.py` | verifies a base backup before the objects that it replaces are deleted |

@@ -437,14 +437,11 @@ class Node:
         """Create the client for the archive, if one is configured. Raises ConfigurationInvalid."""
         if not self.config.archive:
             return None
-        from cluster.node.archive_mount import MOUNT_FILE
         from cluster.node.object_store import ObjectStore
         from cluster.security.archive_keys import ArchiveKeys
 
         keys = ArchiveKeys.load(self.config.archive_key_file)
-        return ObjectStore(
-            self.config.archive, "", self.config.archive_credentials, keys, Path(self.config.data_dir) / MOUNT_FILE
-        )
+        return ObjectStore(self.config.archive, "", self.config.archive_credentials, keys, Path(self.config.data_dir))
 
     # -- background tasks and callbacks ------------------------------------------------------------------------------
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import enum
 import errno
+import html
 import os
 import re
 import secrets
@@ -21,12 +22,13 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
-from cluster.archive.names import KEY
+from cluster.archive.names import IDENTITY, KEY, PROBES
 from cluster.archive.objects import ObjectGone, seal
 from cluster.config import ARCHIVE
 from cluster.durable_files import sync_directory
 from cluster.errors import ArchiveDamaged, ConfigurationInvalid, Unavailable
-from cluster.node.archive_mount import ArchiveMount
+from cluster.node.archive_endpoint import ENDPOINT_FILE, ENDPOINTS, ArchiveEndpoint, endpoint_of
+from cluster.node.archive_mount import MOUNT_FILE, ArchiveMount
 from cluster.node.folder_objects import FolderStore, create_file
 from cluster.own_folders import tighten
 from cluster.security.archive_keys import NO_KEYS, ArchiveKeys
@@ -42,21 +44,26 @@ KEYS: Final = {
     ),
 }
 """For each URL scheme, the alternative sets of environment variables that supply credentials."""
-ENDPOINTS: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT", "AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT")
-"""The variables that override the service endpoint. The library accepts an endpoint without TLS only if explicitly allowed."""
 REQUEST: Final = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(seconds=60)}
 """The request timeouts, sized for the largest objects of 32 MiB."""
 RETRIES: Final = {"max_retries": 3, "retry_timeout": timedelta(seconds=20)}
 """The library's retries, which absorb transient errors. Once they are exhausted, the caller decides when to retry."""
 _CAUSE = re.compile(r'status code: (\d+ [^:\n]+)|<Code>(\w+)</Code>|message: "([^"]+)"|error: "([^"]+)"|kind: (Timeout)')
-
+_MESSAGE = re.compile(r"<Message>([^<\n]+)")
+"""The first line of the service's explanation. Azure adds a request ID and a time below it."""
+_NEEDS_CHECKSUM = re.compile(r"<Message>[^<]*(checksum|content-md5)", re.IGNORECASE)
+_IS_OFFLINE = re.compile(r"<Code>(InvalidObjectState|BlobArchived)</Code>")
 
 _UNCONDITIONAL: Final = (
     "this service does not support conditional writes (If-None-Match), which prevent nodes from overwriting each other's "
     "objects; use one that does"
 )
 _READ_ONLY: Final = "the directory is read-only for this process; in a systemd unit, add it to ReadWritePaths="
-_PROBES: Final = "probe/"
+_OFFLINE: Final = (
+    "is in an offline storage class, such as Glacier; move the archive's objects back to an online class, and remove the "
+    "lifecycle rule that moved them"
+)
+_COPIED: Final = f"this endpoint holds a copy of the archive, which is refilled once its object `{IDENTITY}` is deleted"
 
 
 class Created(enum.Enum):
@@ -75,7 +82,7 @@ class ObjectStore:
 
     credentials: `environment` or `machine`, as in the setting `archive_credentials`.
     keys: the keys that encrypt and decrypt objects.
-    mount_file: where to remember the mount point of a directory across restarts.
+    data_dir: where a node remembers the mount point of a directory, or the endpoint of a service, across restarts.
 
     Raises ConfigurationInvalid if the URL is invalid, or if the credentials or the library are missing.
     """
@@ -86,7 +93,7 @@ class ObjectStore:
         cluster: str,
         credentials: str = "environment",
         keys: ArchiveKeys = NO_KEYS,
-        mount_file: Path | None = None,
+        data_dir: Path | None = None,
     ) -> None:
         if not url or url not in ARCHIVE:
             raise ConfigurationInvalid(
@@ -96,9 +103,13 @@ class ObjectStore:
         self._cluster = cluster
         self._keys = keys
         self._root = _folder(url)
-        self._mount = None if self._root is None else ArchiveMount(self._root, mount_file)
+        self._mount = None if self._root is None else ArchiveMount(self._root, data_dir and data_dir / MOUNT_FILE)
         self._library: Any = None if self._root is not None else _library()
-        self._remote = None if self._root is not None else _open(self._library, url, credentials)
+        self._credentials = credentials
+        self._remote: Any = None if self._root is not None else _open(self._library, url, credentials)
+        self._endpoint = None
+        if self._root is None and data_dir is not None:
+            self._endpoint = ArchiveEndpoint(address_of(url), endpoint_of(url), data_dir / ENDPOINT_FILE)
 
     def of(self, cluster: str) -> ObjectStore:
         """Return a client for another cluster's directory under the same URL."""
@@ -135,14 +146,28 @@ class ObjectStore:
 
     def _put(self, name: str, body: bytes) -> bool:
         """Create an object, and return False if one with this name exists."""
-        client = self._client()
         if self._root is not None:
+            self._client()  # checks the mount
             return create_file(self._root / self._path(name), body, self._root / self._cluster)
         try:
-            client.put(self._path(name), body, mode="create")
+            self._put_remote(self._path(name), body)
         except self._library.exceptions.AlreadyExistsError:
             return False
         return True
+
+    def _put_remote(self, path: str, body: bytes) -> Any:
+        """Create an object in a service, and return the library's result.
+
+        S3 requires a checksum in a bucket with Object Lock, but some compatible services reject one. Checksums are therefore
+        sent only once the service has asked for them.
+        """
+        try:
+            return self._remote.put(path, body, mode="create")
+        except self._library.exceptions.BaseError as error:
+            if not (self._url.startswith("s3:") and _NEEDS_CHECKSUM.search(str(error))):
+                raise
+        self._remote = _open(self._library, self._url, self._credentials, checksum_algorithm="SHA256")
+        return self._remote.put(path, body, mode="create")
 
     def keeps_versions(self) -> bool:
         """Whether the store retains deleted objects as old versions, as versioned buckets do until a lifecycle rule expires
@@ -154,9 +179,9 @@ class ObjectStore:
         client = self._client()
         if self._root is not None:
             return False
-        path = self._path(f"{_PROBES}{secrets.token_hex(8)}")
+        path = self._path(f"{PROBES}{secrets.token_hex(8)}")
         try:
-            version = client.put(path, b"", mode="create")["version"]
+            version = self._put_remote(path, b"")["version"]
             client.delete(path)
             if version:
                 client.get(path, options={"version": version})
@@ -164,7 +189,7 @@ class ObjectStore:
         except FileNotFoundError:
             return False
         except self._library.exceptions.PermissionDeniedError:
-            return True  # a version exists, but these credentials cannot read it
+            return True  # a retention policy rejects the deletion, or these credentials cannot read the old version
         except self._errors as error:
             raise self._unavailable(error) from error
 
@@ -210,9 +235,12 @@ class ObjectStore:
         """Read an object.
 
         Raises ObjectGone if it does not exist, ArchiveDamaged or KeyMissing if it cannot be decrypted, and Unavailable if the
-        store does not respond.
+        store does not respond. A node finds no id in a copy of its archive; see `cluster.node.archive_endpoint`.
         """
         body = self._find(name)
+        if name == IDENTITY and body is not None and self._endpoint is not None and not self._endpoint.accept(body):
+            self._delete(name, _COPIED)
+            body = None
         if body is None:
             raise ObjectGone(f"{name} is not in the archive", object=name)
         return body
@@ -237,12 +265,15 @@ class ObjectStore:
 
     def delete(self, name: str) -> None:
         """Delete an object if it exists. Raises Unavailable."""
+        self._delete(name)
+
+    def _delete(self, name: str, why: str = "") -> None:
         try:
             self._client().delete(self._path(name))
         except FileNotFoundError:
             return
         except self._errors as error:
-            raise self._unavailable(error) from error
+            raise self._unavailable(error, why) from error
 
     def clusters(self) -> list[str]:
         """Return the IDs of the clusters that have a directory under the URL. Raises Unavailable."""
@@ -271,7 +302,7 @@ class ObjectStore:
         except FileNotFoundError:
             return None
         except self._errors as error:
-            raise self._unavailable(error) from error
+            raise self._unavailable(error, f"{name} {_OFFLINE}" if _IS_OFFLINE.search(str(error)) else "") from error
 
     def _path(self, name: str) -> str:
         return f"{self._cluster}/{name}"
@@ -308,6 +339,8 @@ class ObjectStore:
         if isinstance(error, OSError) and error.errno == errno.EROFS:
             why = _READ_ONLY
         said = ", ".join(dict.fromkeys(causes)) or str(error).partition("\n")[0]
+        if message := _MESSAGE.search(str(error)):
+            said += f": {html.unescape(message[1]).strip().rstrip('.')}"
         return Unavailable(f"{self._url}: {why} ({said})" if why else f"{self._url}: {said}")
 
 
@@ -334,13 +367,13 @@ def _library() -> Any:
     return obstore
 
 
-def _open(library: Any, url: str, credentials: str) -> Any:
+def _open(library: Any, url: str, credentials: str, **config: str) -> Any:
     """Create the library's client, which reads the region, endpoint and similar options from the environment."""
     keys = {} if credentials == "machine" else _keys(url)
-    plain = any(os.environ.get(name, "").startswith("http:") for name in ENDPOINTS)
+    plain = any(os.environ.get(name, "").startswith("http:") for names in ENDPOINTS.values() for name in names)
     options = {**REQUEST, "allow_http": plain}
     try:
-        return library.store.from_url(url, config=keys, client_options=options, retry_config=RETRIES)
+        return library.store.from_url(url, config=keys | config, client_options=options, retry_config=RETRIES)
     except (library.exceptions.BaseError, ValueError) as error:
         cause = _key_file_mistake(keys) or str(error).partition("\n")[0]
         raise ConfigurationInvalid(f"{url}: {cause}", field="archive", value=url) from error

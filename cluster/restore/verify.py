@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from cluster.archive.erased import decode_erased, parse_erased_name
 from cluster.archive.hints import parse_hint
 from cluster.archive.history import decode_history, parse_history_name
-from cluster.archive.names import BASES, CODE, ERASED, FILES, HISTORY, KEY, LOGS, NODES, PACKS, RESTORES, is_pack_name
+from cluster.archive.names import BASES, CODE, ERASED, FILES, HISTORY, KEY, LOGS, NODES, PACKS, PROBES, RESTORES, is_pack_name
 from cluster.errors import ArchiveDamaged
 from cluster.restore.catalog import Archive, Catalog, read_catalog
 from cluster.restore.dependencies import complete_files, note_missing_files
@@ -42,7 +42,7 @@ def verify_with_plan(archive: Archive) -> tuple[Catalog, Plan | None]:
     except ArchiveDamaged as error:
         catalog.problems.setdefault(error.details["object"], error.message)
     for name in archive.names(""):
-        known = name == KEY or name.startswith((LOGS, BASES, CODE, FILES, NODES, RESTORES))
+        known = name == KEY or name.startswith((LOGS, BASES, CODE, FILES, NODES, PROBES, RESTORES))
         if not (known or is_pack_name(name) or parse_history_name(name) or parse_hint(name) or parse_erased_name(name)):
             catalog.problems[name] = f"{name} is not a valid name for an archive object"
     return catalog, plan

@@ -9,6 +9,7 @@ import sys
 import threading
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
@@ -20,11 +21,13 @@ from obstore import store as library
 from obstore.exceptions import AlreadyExistsError
 from typer.testing import CliRunner
 
+from cluster.archive.names import IDENTITY
 from cluster.archive.objects import ObjectGone
 from cluster.cli.app import app
 from cluster.client import connect
 from cluster.errors import ConfigurationInvalid, Unavailable
 from cluster.node import object_store
+from cluster.node.archive_endpoint import ENDPOINTS, endpoint_of
 from cluster.node.archive_mount import MOUNT_FILE
 from cluster.node.folder_objects import DRAFTS_KEPT_S
 from cluster.node.node import Node
@@ -61,7 +64,7 @@ def service():
 def keys(monkeypatch):
     """No test finds the keys or services of whoever runs it."""
     names = [name for ways in object_store.KEYS.values() for way in ways for name in way]
-    for name in (*names, *object_store.ENDPOINTS):
+    for name in (*names, *ENDPOINTS["s3"], *ENDPOINTS["az"]):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
@@ -298,7 +301,7 @@ def test_the_error_says_what_the_service_said(service, monkeypatch):
     for call in (lambda: store.create("a", b""), lambda: store.names("")):
         with pytest.raises(Unavailable) as caught:
             call()
-        assert caught.value.message == "s3://forgotten/x: 404 Not Found, NoSuchBucket"
+        assert caught.value.message == "s3://forgotten/x: 404 Not Found, NoSuchBucket: The specified bucket does not exist"
 
 
 def test_one_of_many_writers_creates_an_object(url):
@@ -413,6 +416,107 @@ def test_a_bucket_that_keeps_deleted_objects_is_found_out(service, monkeypatch, 
         store = ObjectStore("s3://versions/x", "c1")
         assert store.keeps_versions() is keeps, status
         assert store.names("") == [], "it leaves nothing that is listed"
+
+
+@contextmanager
+def in_front_of(service, rule=lambda request: None):
+    """Yield another endpoint of the service. rule: may return the status, code and message of an error for a request."""
+    from moto.server import DomainDispatcherApplication, create_backend_app
+    from werkzeug.serving import make_server
+
+    def serve(request, respond):
+        if not (error := rule(request)):
+            return moto(request, respond)
+        request["wsgi.input"].read(int(request.get("CONTENT_LENGTH") or 0))
+        respond(error[0], [("Content-Type", "application/xml")])
+        return ["<Error><Code>{}</Code><Message>{}</Message></Error>".format(*error[1:]).encode()]
+
+    moto = DomainDispatcherApplication(create_backend_app)  # all instances in a process share their buckets
+    server = make_server("127.0.0.1", 0, serve, threaded=True)
+    threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+    try:
+        yield f"http://127.0.0.1:{server.port}"
+    finally:
+        server.shutdown()
+
+
+@pytest.mark.parametrize(
+    "message", ["Content-MD5 OR x-amz-checksum- HTTP header is required", "Missing required header: Content-Md5"]
+)
+def test_a_bucket_with_object_lock_gets_checksums_and_keeps_what_is_deleted(service, monkeypatch, message):
+    buckets, bucket, refused = boto3.client("s3", endpoint_url=service, region_name="us-east-1"), f"lock-{len(message)}", []
+    buckets.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
+
+    def needs_checksum(request):
+        if request["REQUEST_METHOD"] == "PUT" and "HTTP_X_AMZ_CHECKSUM_SHA256" not in request:
+            refused.append(request)
+            return "400 Bad Request", "InvalidRequest", message
+        return None
+
+    with in_front_of(service, needs_checksum) as endpoint:
+        monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)
+        store = ObjectStore(f"s3://{bucket}", "c1")
+        assert [store.create("a", body) for body in (b"x", b"x", b"y")] == [Created.NEW, Created.THERE, Created.OTHER]
+        store.delete("a")
+        assert store.names("") == []
+        assert store.create("a", b"y") is Created.NEW
+        assert len(refused) == 1
+        assert ObjectStore(f"s3://{bucket}", "c1").keeps_versions()
+
+
+def test_an_object_in_glacier_is_named_with_the_remedy(service, monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT_URL", service)
+    buckets = boto3.client("s3", endpoint_url=service, region_name="us-east-1")
+    buckets.put_object(Bucket="bucket", Key="glacier/c1/log/1", Body=b"x", StorageClass="GLACIER")
+    store = ObjectStore("s3://bucket/glacier", "c1")
+    for call in (store.read, store.has, lambda name: store.start(name, 1)):
+        with pytest.raises(Unavailable, match=r"log/1 is in an offline storage class.*lifecycle rule.*InvalidObjectState"):
+            call("log/1")
+
+
+def test_a_node_accepts_an_archive_id_at_only_one_endpoint(service, monkeypatch, tmp_path):
+    def started(endpoint, node):
+        monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)
+        (tmp_path / node).mkdir(exist_ok=True)
+        return ObjectStore("s3://bucket/moved", "", data_dir=tmp_path / node).of("c1")
+
+    def denies_deletion(request):
+        return ("403 Forbidden", "AccessDenied", "No") if request["REQUEST_METHOD"] in ("DELETE", "POST") else None
+
+    started(service, "n1").create(IDENTITY, b"old")
+    for endpoint, node in ((service, "n1"), (f"{service}/", "n1"), (service, "n2")):
+        assert started(endpoint, node).read(IDENTITY) == b"old", "a node without a record is new, or was just upgraded"
+    with in_front_of(service, denies_deletion) as other, pytest.raises(Unavailable, match=r"holds a copy.*AccessDenied"):
+        started(other, "n1").read(IDENTITY)
+    with in_front_of(service) as other:
+        assert started(other, "n3").read(IDENTITY) == b"old", "each node may have its own endpoint"
+        with pytest.raises(ObjectGone):
+            started(other, "n1").read(IDENTITY)
+        assert started(other, "n1").create(IDENTITY, b"new") is Created.NEW
+        assert [started(other, node).read(IDENTITY) for node in ("n1", "n2", "n1")] == [b"new"] * 3
+
+
+def test_only_different_services_have_different_endpoints(monkeypatch):
+    services = [
+        ["AWS_ENDPOINT_URL=", "AWS_ENDPOINT_URL=https://s3.eu-west-1.amazonaws.com", "AZURE_ENDPOINT=https://a.test"],
+        ["AWS_ENDPOINT_URL=https://a.test", "AWS_ENDPOINT=http://A.test.:80/", "AWS_ENDPOINT_URL_S3=https://b.a.test:443"],
+        ["AWS_ENDPOINT_URL=https://a.test:9000"],
+        ["AWS_ENDPOINT_URL=https://a.test/tenant"],
+        ["AWS_ENDPOINT_URL=https://a.test:port"],
+        ["AWS_ENDPOINT_URL=http://localhost:9000", "AWS_ENDPOINT_URL=http://[::1]:9000"],
+        ["az AZURE_STORAGE_ACCOUNT_NAME=one", "az AZURE_STORAGE_ENDPOINT=https://one.blob.core.windows.net/"],
+        ["az AZURE_STORAGE_ACCOUNT_NAME=two"],
+    ]
+
+    def endpoint(spelling):
+        scheme, _, variable = spelling.rpartition(" ")
+        with monkeypatch.context() as patched:
+            patched.setenv(*variable.split("="))
+            return endpoint_of(f"{scheme or 's3'}://b/x")
+
+    found = [set(map(endpoint, spellings)) for spellings in services]
+    assert [len(each) for each in found] == [1] * len(services)
+    assert len(set().union(*found)) == len(services)
 
 
 async def test_an_erasure_says_that_the_bucket_keeps_old_versions(service, monkeypatch, tmp_path):

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from cluster.cli.settings_page import GROUPS, VARIABLES, page
 from cluster.config import settings
-from cluster.node.object_store import ENDPOINTS, KEYS
+from cluster.node.archive_endpoint import ENDPOINTS
+from cluster.node.object_store import KEYS
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "settings.md"
@@ -60,7 +61,7 @@ def test_every_setting_is_on_the_page_once() -> None:
 def test_every_variable_that_the_source_asks_for_is_on_the_page() -> None:
     read = {name for source in (ROOT / "cluster").rglob("*.py") for name in variables_of(source)}
     assert {"MOOT_ADDRESS", "MOOT_CONTEXT", "MOOT_CONFIG", "grpc_proxy"} <= read
-    read |= {*ENDPOINTS, *(name for ways in KEYS.values() for way in ways for name in way)}
+    read |= {name for ways in (*KEYS.values(), ENDPOINTS.values()) for way in ways for name in way}
     read |= set(re.findall(r'"(OTEL_\w+)"', (ROOT / "cluster" / "environment.py").read_text()))
     shown = {name for group in VARIABLES.values() for names in group for name in names.split(", ")}
     assert shown == read - OWN

@@ -63,6 +63,8 @@ NAMES = (
     IDENTITY_FILE,
     CLUSTER_FILE,
     POWER_FILE,
+    "archive-endpoint",
+    "archive-mount",
     "native",
     "reading.page",
     "running.page",
