@@ -190,6 +190,8 @@ class Controller:
         due_ms = self._unchanged_since_ms + self._rules.balance_after_ms
         if len(draft.known) < len(draft.view.shards):
             return  # the counts would omit the unknown shards
+        if draft.awaits_hosts:
+            return
         if draft.now_ms < due_ms:
             draft.look_again(due_ms)
             draft.uneven = yield from self._regrouping.is_uneven(draft, shards)

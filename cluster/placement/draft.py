@@ -77,6 +77,8 @@ class Draft:
 
     known: the shards whose leader has reported and is alive.
     targets: the nodes that may receive replicas.
+    awaits_hosts: whether a disaster has left the cluster with one host. A copy there would protect nothing and compete with
+    clients for the disk and the CPU, so shards neither gain voters nor are rebalanced until another host joins.
     fair_share: the number of voters that each of them would hold with even counts, rounded up.
     at_rest: the shards that need no action, grouped by `Place` and sorted by ID.
     looked_at: all other known shards, sorted by ID.
@@ -123,6 +125,8 @@ class Draft:
         self.wrong_clocks = worse_clocks(self._clocks_ms, len(view.nodes))
         self._maintained = self._under_maintenance()
         self.targets = tuple(sorted(node for node in view.nodes if self.takes_replicas(node)))
+        hosts = {each.host for each in view.nodes.values() if not each.liveness.away}
+        self.awaits_hosts = view.expects_hosts and view.settings.replication_factor > 1 and len(hosts) == 1 and "" not in hosts
         data_shards = len(view.shards) - (SYSTEM_SHARD in view.shards)
         self.fair_share = math.ceil(data_shards * view.settings.replication_factor / max(1, len(self.targets)))
 

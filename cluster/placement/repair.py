@@ -169,7 +169,7 @@ def _dead(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeI
 
 def _missing(draft: Draft, shard: ShardId, report: ShardReport, voters: tuple[NodeId, ...]) -> Repair | None:
     wanted = _voters_possible(draft, shard)
-    if len(voters) >= wanted:
+    if len(voters) >= wanted or draft.awaits_hosts:
         return None
     return Repair(
         shard, Cause.UNSAFE, None, True, _usable_learner(draft, report), f"it has {len(voters)} voters and should have {wanted}"

@@ -133,6 +133,7 @@ class ClusterView:
     unheard: for each node that has reported, the nodes that it cannot reach and since when.
     splits: the planned splits.
     ranges: the map's entries for the shards that own a hash range.
+    expects_hosts: whether the cluster is known or likely to be meant for several hosts (`ClusterMetadata.expects_hosts`).
     """
 
     term: Term
@@ -144,3 +145,4 @@ class ClusterView:
     settings: PlacementSettings
     splits: tuple[Split, ...] = ()
     ranges: tuple[Shard, ...] = ()
+    expects_hosts: bool = False

@@ -96,6 +96,7 @@ class Executor:
         """Nodes that hear everybody, whatever gossip says."""
         self.splits: list[Split] = []
         """Planned, and carried out when a test says so."""
+        self.expects_hosts = False
         self.moves: Counter[str] = Counter()
         self.plan = made(self.controller.plan(self.view(), self.now_ms))
 
@@ -153,9 +154,10 @@ class Executor:
             if node not in self.deaf and not self.away(node)
         }
         wall_ms = int(self.now_ms) + 1_000_000
-        return ClusterView(
+        view = ClusterView(
             self.term, self.led_since_ms, wall_ms, self.nodes, reports, unheard, self.settings, tuple(self.splits)
         )
+        return replace(view, expects_hosts=self.expects_hosts)
 
     def elect_controller(self) -> None:
         """Another node leads the system shard, and knows nothing of what the one before remembered."""

@@ -25,6 +25,21 @@ def test_the_system_shard_changes_its_size_only_if_that_helps(label: str, places
     assert cluster.plan.settled
 
 
+@pytest.mark.parametrize(
+    ("hosts", "expects_hosts", "factor", "voters", "used"),
+    [("xxx", True, 3, 1, 1), ("xxx", False, 3, 3, 3), ("", True, 3, 3, 3), ("xxy", True, 3, 3, 3), ("xxx", True, 1, 1, 3)],
+)
+def test_a_cluster_that_is_reduced_to_one_host_copies_nothing(
+    hosts: str, expects_hosts: bool, factor: int, voters: int, used: int
+) -> None:
+    cluster = Executor(nodes("abc", hosts=hosts), {shard: ["a"] for shard in range(4)}, replication_factor=factor)
+    cluster.expects_hosts = expects_hosts
+    cluster.settle()
+    placed = [cluster.voters(shard) for shard in (1, 2, 3)]
+    assert ({len(each) for each in placed}, len(set().union(*placed))) == ({voters}, used)
+    assert cluster.plan.settled
+
+
 def test_no_voter_is_removed_before_the_others_have_registered_their_labels() -> None:
     cluster = Executor(nodes("abc", hosts="xxx") | nodes("de"), {0: list("abcde")})
     cluster.settle()

@@ -196,6 +196,7 @@ class ControllerRunner:
             settings=self._metadata.current.placement,
             splits=shard_map.state.splits,
             ranges=shard_map.shards[1:],
+            expects_hosts=self._metadata.current.expects_hosts,
         )
         for shard in shard_map.shards:
             shards[shard.shard] = _report_on(shard, told.get(shard.shard))

@@ -126,6 +126,11 @@ class ClusterMetadata(Struct, frozen=True, array_like=True):
         """When the system shard was last recovered or restored, or 0."""
         return max((each.at_ms for each in self.recoveries if any(row.shard == SYSTEM_SHARD for row in each.shards)), default=0)
 
+    @property
+    def expects_hosts(self) -> bool:
+        """Whether the cluster has ever had several hosts, or may have had: it is restored, and not released yet."""
+        return self.held_alarms.unreleased or len({each.host_label for each in self.nodes} - {""}) > 1
+
     def awaits_recovery(self, barred: Set[NodeId]) -> bool:
         """Whether a recovery has fenced members, but is not recorded yet."""
         return any(each.belongs and each.node in barred for each in self.nodes)
