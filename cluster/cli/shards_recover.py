@@ -24,6 +24,7 @@ from cluster.ids import SYSTEM_SHARD, NodeId, ShardId
 from cluster.overview import lost_code
 from cluster.overview.calls import Place, ask_one
 from cluster.overview.gateways import gateways
+from cluster.overview.lost_hosts import lost_hosts
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
 from cluster.overview.recovery_safety import SafetyCopyFailed, SafetyStep, SavedCopy
 from cluster.overview.rows import rows_of
@@ -38,7 +39,9 @@ def recover(
     lost: Annotated[
         list[str] | None,
         typer.Option(
-            "--lost", help="Permanently lost nodes, such as n2,n3. Must include every unreachable node.", metavar="NODES"
+            "--lost",
+            help="Permanently lost nodes or hosts, such as n2,n3. Must cover every unreachable node.",
+            metavar="NODES",
         ),
     ] = None,
     reason: Annotated[str, typer.Option("--reason", help="Reason, recorded for auditing.")] = "",
@@ -110,7 +113,7 @@ def recover(
         _list(addresses)
         return
     names = _named(lost, asked=dry_run or (unsafe and bool(reason)), unsafe=unsafe, needed=not shard)
-    gone = frozenset(NodeId(_lost_node(name, cluster)) for name in names)
+    gone = _lost_nodes(names, cluster)
     place = ArchivePlace(archive, machine, key_file) if archive else None
     safety = SafetyStep(_say_saved, enabled=not no_safety_copy)
     with progress("planning", None) as advance:
@@ -157,6 +160,14 @@ def _named(lost: list[str] | None, *, asked: bool, unsafe: bool, needed: bool) -
         state="nothing changed",
         next_step="--dry-run shows what would be done; starting the nodes again loses nothing",
     )
+
+
+def _lost_nodes(names: list[str], cluster: Cluster) -> frozenset[NodeId]:
+    """Return the nodes that these names stand for, and print those of each host."""
+    hosts = run(lost_hosts(cluster.places, names)) if names else {}
+    for host, nodes in hosts.items():
+        _warn(f"host {host} is lost with all of its nodes: {', '.join(nodes)}", style="")
+    return frozenset(NodeId(node) for name in names for node in hosts.get(name) or [_lost_node(name, cluster)])
 
 
 def _lost_node(name: str, cluster: Cluster) -> str:

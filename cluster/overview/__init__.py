@@ -25,6 +25,7 @@ recovery.py           the procedure behind `moot shards recover`
 recovery_messages.py  converts between its types and admin.proto
 recovery_safety.py    has the survivors save safety copies first
 retired_copies.py     lists and describes the retired copies of all nodes
+lost_hosts.py         resolves the host labels in `moot shards recover --lost`
 lost_code.py          finds code that no running node has
 restore_code.py       the procedure behind `moot space restore-code`
 readiness.py          checks whether a cluster is healthy, and waits until it is

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from cluster.archive.erased import ErasedName
 from cluster.archive.names import code_name
-from cluster.errors import Applied, ClusterError, InvalidRequest, StaleConfiguration
+from cluster.errors import Applied, ClusterError, InvalidRequest, LossIncomplete, NodeAlive, StaleConfiguration, UnknownNode
 from cluster.ids import SYSTEM_SHARD, DocumentId, NodeId, ShardId
 from cluster.overview.calls import Place, ask_all, ask_one
 from cluster.overview.gateways import gateways
@@ -144,6 +144,7 @@ class Recovery:
             self.lost_code = await find_lost(dict(zip(self._survivors.values(), statuses, strict=True)))
         else:
             check_objections(objections)
+            self._check_lost(surveys)
             starts = {each.shard: each.start for survey in surveys for each in survey.starts}
             replicas = [each for survey in surveys for each in (*survey.replicas, *survey.other_copies)]
             self._source = ArchiveSource(self._open_archive(statuses[0].cluster_id), starts, replicas)
@@ -168,6 +169,15 @@ class Recovery:
         self._checked, self._given_up = _identities(plan, loads), frozenset(stub.document for stub in lacks.stubs)
         self.lost_erasures = source.lost_erasures(plan)
         return cautioned(source.name_unplaced(plan), loads, lacks)
+
+    def _check_lost(self, surveys: Sequence[Survey]) -> None:
+        """Raise the errors in the list of lost nodes, which should not have to wait until the archive is read."""
+        try:
+            plan_recovery(surveys, self._lost, self._only)
+        except (UnknownNode, NodeAlive, LossIncomplete):
+            raise
+        except ClusterError:
+            pass  # the archive may change the outcome
 
     async def _checked_statuses(self) -> list[Any]:
         """Return the survivors' statuses. Raises InvalidRequest unless they are of one cluster, which surveys do not show."""

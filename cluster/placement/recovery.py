@@ -387,7 +387,7 @@ def _check_lost(
     """Raise an error unless all nodes agree that the `lost` nodes are down. Already fenced nodes are not rechecked."""
     for node in sorted(lost):
         if not any(node in survey.known for survey in surveys):
-            raise UnknownNode(f"there is no node {node!r}")
+            raise UnknownNode(f"there is no node or host {node!r}")
         hearing = sorted({survey.node for survey in surveys if node in survey.heard or survey.node == node})
         if hearing and node not in begun:
             who = "it is responding" if node in hearing else f"{', '.join(hearing)} can still reach it"

@@ -196,3 +196,36 @@ async def test_a_report_under_another_name_is_ignored(pair: list[ScriptedNode], 
     other = pair[1].answers["SurveyReplicas"][0]
     other["node_id"], other["replicas"][0]["last_index"] = "n1", 9
     assert (await typed(pair[0], tmp_path, *RECOVER)).json["shards"][0]["kept_index"] == 3
+
+
+@pytest.mark.parametrize(
+    ("name", "alive", "lost"),
+    [("b", (), ["b", "b.2"]), ("b", ("b.2",), ["b"]), ("b.2", (), ["b.2"]), ("rack", (), ["c", "d"]), ("e", (), ["e"])],
+)
+async def test_a_lost_host_stands_for_its_nodes(
+    node: ScriptedNode, tmp_path: Path, name: str, alive: tuple[str, ...], lost: list[str]
+) -> None:
+    hosts = {"b": "b", "b.2": "b", "c": "rack", "d": "rack", "e": "other", "f": "e"}
+    states = dict.fromkeys(hosts, "NODE_STATE_DEAD") | dict.fromkeys(alive, "NODE_STATE_ALIVE")
+    listed = [
+        {"node_id": each, "gateway_address": node.address, "labels": {"host": host}, "state": states[each]}
+        for each, host in hosts.items()
+    ]
+    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
+    node.answers["ListNodes"] = [{"nodes": listed}]
+    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": ["n1", *hosts], "removed": list(hosts)}]
+    command = ("shards", "recover", "--dry-run", "--json", "--lost", name, "--address", node.address)
+    done = await asyncio.to_thread(called, *command, cwd=tmp_path)
+    assert done.json["lost"] == lost
+
+
+@pytest.mark.parametrize(("lost", "reason"), [("n9", "UNKNOWN_NODE"), ("n1", "NODE_ALIVE"), ("n2", "LOSS_INCOMPLETE")])
+async def test_the_lost_nodes_are_checked_before_the_archive_is_opened(
+    node: ScriptedNode, tmp_path: Path, lost: str, reason: str
+) -> None:
+    voters = ["n1", "n2", "n3"]
+    node.answers["GetStatus"] = [{"node_id": "n1", "version": "0.3.0"}]
+    node.answers["SurveyReplicas"] = [{"node_id": "n1", "known": voters, "replicas": [{"shard_id": 1, "voters": voters}]}]
+    command = ("shards", "recover", "--dry-run", "--json", "--lost", lost, "--archive", str(tmp_path / "missing"))
+    done = await asyncio.to_thread(called, *command, "--address", node.address, cwd=tmp_path)
+    assert done.json["error"]["reason"] == reason
