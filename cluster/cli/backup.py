@@ -127,15 +127,16 @@ def restore(
         typer.Option("--skip-unreadable", help="Discard commands and documents that may exist only in unreadable objects."),
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Print the plan without writing anything.")] = False,
-    node_id: Annotated[str, typer.Option("--node-id", help="Name of the new node.")] = "n1",
+    node_id: Annotated[str, typer.Option("--node-id", help="Name of the new node or machine.")] = "n1",
     cluster: ClusterId = "",
     key_file: KeyFile = "",
     machine: MachineCredentials = False,
 ) -> None:
     """Restore a cluster from its archive into the data directory of a single new node.
 
-    The new node has all documents, sessions and roles, and all spaces with their code. Start it, and then join other nodes to
-    it. Nodes may reuse old names. The restored cluster has a new ID and never writes to the old cluster's archive.
+    The new node has all documents, sessions and roles, and all spaces with their code. Start it, with or without --processes,
+    and then join other nodes to it. Nodes may reuse old names. The restored cluster has a new ID and never writes to the old
+    cluster's archive.
 
     Shards are archived independently, so their logs end at different times. They are restored to the latest consistent cut: a
     point at which every message or response that a document has received has also been sent by the other document. The command
@@ -201,7 +202,7 @@ def restore(
     if_json({**row, "next": start})
     say(f"{directory} has {extent}")
     if plan.metadata.access.secure:
-        say("the cluster is secure, and has new secrets: its users need new tokens")
+        say("the cluster is secure, and has new secrets: its users need new tokens, and its routers a new credential")
     say(f"next: {start}")
     if plan.files:
         say(f"files larger than 256 KiB are downloaded while the node runs, if its `archive` setting is {store}")

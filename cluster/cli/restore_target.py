@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import fcntl
 import os
-import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from cluster.command_errors import Refused
-from cluster.own_folders import IGNORE_FILE
 
 
 def check_empty(directory: Path) -> None:
@@ -26,7 +24,7 @@ def check_empty(directory: Path) -> None:
 @contextmanager
 def claimed(directory: Path) -> Iterator[None]:
     """Lock an empty directory against other restores, and delete the node's files if the block fails. Raises Refused."""
-    from cluster.node.membership.data_directory import NAMES
+    from cluster.node.membership.data_directory import delete_own_entries
 
     existed = directory.exists()
     with ExitStack() as stack:
@@ -41,8 +39,7 @@ def claimed(directory: Path) -> Iterator[None]:
         try:
             yield
         except BaseException:
-            for each in [path for name in (*NAMES, IGNORE_FILE) for path in directory.glob(name)]:
-                shutil.rmtree(each) if each.is_dir() else each.unlink()
+            delete_own_entries(directory)
             if not (existed or any(directory.iterdir())):
                 directory.rmdir()
             raise

@@ -27,7 +27,7 @@ import msgspec
 from cluster.config import NodeConfig
 from cluster.core.lanes import Lane
 from cluster.core.node_core import NodeCore
-from cluster.errors import ClusterError, StorageDamaged, StorageFull
+from cluster.errors import ClusterError, OperatorError, StorageDamaged, StorageFull
 from cluster.gateway.identity import is_loopback_host
 from cluster.gossip.messages import Load
 from cluster.ids import SYSTEM_SHARD, NodeId, is_router
@@ -534,7 +534,7 @@ def log_fatal(node: NodeId, error: BaseException) -> None:
     _log.critical(
         "node %(node)s is stopping after a fatal error: %(reason)s: %(why)s",
         log_event("node_failed", reason=reason, node=node, why=why),
-        exc_info=error,
+        exc_info=None if isinstance(error, OperatorError) else error,
     )
 
 

@@ -3,6 +3,8 @@
     process-N/   the data directory of process N
     PROCESSES    the numbers of the processes that have ever been members of the cluster
 
+A restore writes the directory of a single node. If that node has never started, the supervisor makes it the first process.
+
 Invariant: the supervisor never moves, changes or deletes anything in the directory of a process.
 """
 
@@ -17,14 +19,16 @@ from typing import Final
 import msgspec
 
 from cluster.config import NodeConfig
-from cluster.durable_files import replace_file
+from cluster.durable_files import replace_file, sync_directory
 from cluster.errors import ConfigurationInvalid, DirectoryInUse, FormatTooNew, StorageDamaged, WrongCluster
-from cluster.node.membership.cluster_file import CLUSTER_FILE
+from cluster.node.membership.cluster_file import CLUSTER_FILE, load_cluster_file
 from cluster.node.membership.data_directory import (
     PROCESS_PREFIX,
     PROCESSES_FILE,
+    check_not_restoring,
     holds_node,
     load_directory_identity,
+    own_entries,
     process_directories,
 )
 
@@ -47,7 +51,8 @@ class MachineDirectory:
     """
 
     def __init__(self, path: Path) -> None:
-        if holds_node(path):
+        check_not_restoring(path)
+        if holds_node(path) and not _is_restored(path):
             raise ConfigurationInvalid(
                 f"{path} is the data directory of a single node; to make that node the first process, stop it and move "
                 f"everything in the directory into {path / PROCESS_PREFIX}1",
@@ -85,10 +90,35 @@ class MachineDirectory:
                 "with an empty data_dir",
                 path=str(self.path),
             )
-        for each in processes.values():
-            found = load_directory_identity(Path(each.data_dir))
-            if found is not None and found.node_id != each.node_id:
-                raise WrongCluster(f"{each.data_dir} belongs to node {found.node_id}, not {each.node_id}", found=found.node_id)
+        owners = {Path(each.data_dir): each.node_id for each in processes.values()}
+        if 1 in processes:
+            owners[self.path] = processes[1].node_id  # it may hold a restored node
+        for path, node in owners.items():
+            found = load_directory_identity(path)
+            if found is not None and found.node_id != node:
+                raise WrongCluster(f"{path} belongs to node {found.node_id}, not {node}", found=found.node_id)
+
+    def adopt_restored(self) -> None:
+        """Move a restored node, if there is one, into the directory of the first process. Raises OSError.
+
+        CLUSTER moves last, so that the next start completes an interrupted move.
+        """
+        if not _is_restored(self.path):
+            return
+        first, last = self.path / f"{PROCESS_PREFIX}1", self.path / CLUSTER_FILE
+        first.mkdir(exist_ok=True)
+        for entry in sorted(own_entries(self.path), key=lambda entry: entry == last):
+            entry.rename(first / entry.name)
+            sync_directory(first)
+            sync_directory(self.path)
+
+
+def _is_restored(path: Path) -> bool:
+    """Whether a directory holds only a restored node that has never started. Any other node knows its cluster's members."""
+    found = load_cluster_file(path)
+    if found is None or found.first or found.peers:
+        return False
+    return not any((each / CLUSTER_FILE).exists() for each in process_directories(path).values())
 
 
 def _read_used(file: Path) -> set[int]:

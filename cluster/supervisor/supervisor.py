@@ -51,6 +51,7 @@ def supervise(machine: NodeConfig, directory: MachineDirectory, *, tied: bool) -
     """
     processes = lay_out(machine, usable_cores(), process_directories(directory.path), directory.used)
     directory.check(processes)
+    directory.adopt_restored()
     secure = bool(_newest_secrets_file(processes.values()))
     for each in processes.values():
         # The shared port is checked too, because the nodes would silently share it with those of another supervisor.

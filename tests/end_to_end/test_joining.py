@@ -198,6 +198,7 @@ async def test_a_wiped_node_cannot_rejoin_under_its_old_name(live: LiveCluster) 
     assert code == Exit.OPERATOR
     assert "IDENTITY_FENCED" in words
     assert f"moot node decommission {node.node_id}" in words
+    assert "Traceback" not in words
     gone = await run_moot(live, "node", "decommission", node.node_id, "--timeout", "60")
     assert gone.code == Exit.DONE, gone.out + gone.err
     live.local.forget(node)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
 import time
 import urllib.request
@@ -17,15 +18,18 @@ from chaos.checkers.routers import holder_of
 from chaos.live.processes import until
 from cluster.client import connect
 from cluster.config import load
-from cluster.errors import ConfigurationInvalid, MemberRequired, Unauthenticated
+from cluster.errors import ConfigurationInvalid, MemberRequired, Unauthenticated, Unavailable, WrongCluster
 from cluster.gateway.http import TOKEN_PATH
+from cluster.ids import router_id
 from cluster.local.examples import example
 from cluster.local.node_secrets import NodeSecrets
 from cluster.local.ports import choose_ports
+from cluster.node.router.introductions import Introductions
 from cluster.node.router.node import RouterNode
 from cluster.security.certificates import proof_of
 from cluster.security.router_credential import RouterCredential, valid_until_s
 from cluster.security.secrets import CLIENTS_GO_ON_S, Secrets
+from cluster.security.tls import peer_contexts
 from tests.node.issuer import local_issuer
 from tests.node.membership.test_bootstrap import a_cluster, comes
 from tests.security.providers import firebase, jwk, rsa_key
@@ -192,3 +196,17 @@ async def test_a_secure_router_follows_new_keys_until_its_credential_is_revoked(
                 with pytest.raises(ConfigurationInvalid, match="revoked"):
                     await asyncio.wait_for(router.wait(), 60)
                 assert not node.core.routers.attached
+
+
+async def test_a_router_of_a_lost_cluster_says_what_it_needs(tmp_path: Path) -> None:
+    config = load(None, {}, ROUTER)
+    async with a_cluster(tmp_path / "old") as (old, _), a_cluster(tmp_path / "new") as (new, _):
+        introductions = Introductions(config, router_id("r1", os.urandom), None)
+        await introductions.find("127.0.0.1", old.config.peer_port)
+        with pytest.raises(WrongCluster, match="if the cluster was restored, restart this router"):
+            await introductions.find("127.0.0.1", new.config.peer_port)
+    stale = RouterCredential.issue(Secrets.create(), ["127.0.0.1"], time.time())
+    async with a_cluster(tmp_path / "secure", init="secure") as (new, _):
+        introductions = Introductions(config, router_id("r1", os.urandom), peer_contexts(stale.peer, stale.authority).dialling)
+        with pytest.raises(Unavailable, match="with a new credential: moot secrets router"):
+            await introductions.find("127.0.0.1", new.config.peer_port)

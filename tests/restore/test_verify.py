@@ -25,3 +25,11 @@ def test_a_base_that_is_deleted_meanwhile_does_not_abort_verification(monkeypatc
     monkeypatch.setattr(Archive, "named_files", after_deletion)
     assert verify(Archive(store, "")).problems == {}
     assert deleted
+
+
+def test_a_probe_that_could_not_be_deleted_is_no_problem() -> None:
+    _, store, client = started()
+    add(client, store, 1)
+    store.run(1_000)
+    store.objects["probe/0123"] = b""
+    assert verify(Archive(store, "")).problems == {}

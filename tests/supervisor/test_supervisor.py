@@ -8,16 +8,17 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
 from cluster.command_errors import Exit
-from cluster.config import NodeConfig, load
+from cluster.config import InitialNode, NodeConfig, load
 from cluster.errors import ConfigurationInvalid, DirectoryInUse, FormatTooNew, StorageDamaged, WrongCluster
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import bootstrap
-from cluster.node.membership.data_directory import identity_for_joining
+from cluster.node.membership.cluster_file import ClusterFile, store_cluster_file
+from cluster.node.membership.data_directory import RESTORING_FILE, identity_for_joining
 from cluster.security.secrets import Secrets, SecretsFolder
 from cluster.supervisor.directory import MachineDirectory
 from cluster.supervisor.layout import lay_out
@@ -128,7 +129,45 @@ def test_a_renamed_machine_is_refused(machine: Machine) -> None:
 
 
 async def test_a_single_node_and_a_supervisor_refuse_each_others_directories(machine: Machine) -> None:
+    single = machine.join(1)
+    store_cluster_file(single, ClusterFile(bytes(16), (), 1, 3, (InitialNode(NodeId("a"), "127.0.0.1", 1, 2, 3),)))
     with pytest.raises(ConfigurationInvalid, match="single node"):
-        MachineDirectory(machine.join(1))
+        MachineDirectory(single)
     with pytest.raises(ConfigurationInvalid, match="--processes"):
         await bootstrap(NodeConfig("a", str(machine.directory.path), init="on"))
+
+
+def restored(path: Path) -> list[str]:
+    """Write a directory like that of a restore, and return its entries."""
+    identity_for_joining(path, NodeId("a"))
+    store_cluster_file(path, ClusterFile(bytes(16), (), 1, 3, ()))
+    SecretsFolder(path).store(Secrets.create())
+    (path / "store").mkdir()
+    return sorted(each.name for each in path.iterdir())
+
+
+@pytest.mark.parametrize("moves", range(5))
+def test_a_restored_node_becomes_the_first_process_even_after_a_crash(tmp_path: Path, moves: int) -> None:
+    entries, rename, allowed = restored(tmp_path), Path.rename, iter(range(moves))
+    (tmp_path / "moot.toml").touch()
+
+    def crashing(path: Path, target: Path) -> None:
+        next(allowed)
+        rename(path, target)
+
+    with closing(MachineDirectory(tmp_path)) as directory, patch.object(Path, "rename", crashing), pytest.raises(StopIteration):
+        directory.adopt_restored()
+    with closing(MachineDirectory(tmp_path)) as directory:
+        directory.adopt_restored()
+        assert directory.members() == {1}
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["moot.toml", "process-1"]
+    assert sorted(each.name for each in (tmp_path / "process-1").iterdir()) == entries
+
+
+def test_a_restore_that_is_unfinished_or_for_another_machine_is_refused(tmp_path: Path) -> None:
+    restored(tmp_path)
+    with closing(MachineDirectory(tmp_path)) as directory, pytest.raises(WrongCluster, match="node a, not b"):
+        directory.check(lay_out(NodeConfig("b", str(tmp_path), processes="2"), 1, (), ()))
+    (tmp_path / RESTORING_FILE).touch()
+    with pytest.raises(ConfigurationInvalid, match="unfinished restore"):
+        MachineDirectory(tmp_path)

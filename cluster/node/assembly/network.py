@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cluster.access import NodeAccess
-from cluster.config import NodeConfig
+from cluster.config import NodeConfig, is_wildcard
 from cluster.core.lanes import Lane
 from cluster.core.node_core import NodeCore
 from cluster.gossip.messages import Load
@@ -185,6 +185,7 @@ def build_network(
         on_new_address=members.on_new_address,
         versions=lambda: transport.versions,
         secrets=security,
+        has_address=not is_wildcard(config.advertised_host),
         routers=router_server,
     )
     return Network(

@@ -4,8 +4,8 @@
     initial_nodes, or --init           the node creates a cluster, together with the other listed nodes
     --join                             the node joins a running cluster through one of its members, without replicas
 
-Invariant: a directory's identity is durable before another node is contacted, and its cluster ID is durable before the store is
-created. A start that is interrupted at any point therefore resumes as the same node.
+Invariant: a directory's identity is durable before another node can register it, and its cluster ID is durable before the store
+is created. A start that is interrupted at any point therefore resumes as the same node.
 """
 
 from __future__ import annotations
@@ -47,18 +47,21 @@ from cluster.node.disk_space import engine_settings
 from cluster.node.membership.cluster_file import CLUSTER_FILE, ClusterFile, load_cluster_file, store_cluster_file
 from cluster.node.membership.data_directory import (
     PROCESSES_FILE,
-    RESTORING_FILE,
     SECRETS,
     STORE,
     DirectoryIdentity,
+    check_not_restoring,
     claim,
+    delete_own_entries,
+    holds_node,
     identity_for_joining,
     load_directory_identity,
     open_directory,
+    own_entries,
     process_directories,
 )
 from cluster.node.membership.hosts import hosts_to_separate, with_host_label
-from cluster.node.membership.join_server import wall_ms
+from cluster.node.membership.join_server import STARTING_PROTOCOL_VERSION, wall_ms
 from cluster.node.open_files import open_files
 from cluster.session.failures import error_of
 from cluster.shard.model.cluster_metadata import ClusterMetadata
@@ -156,8 +159,18 @@ async def bootstrap(config: NodeConfig) -> Bootstrap:
     """
     os.makedirs(config.data_dir, exist_ok=True)
     path = Path(config.data_dir)
+    is_new, before = not holds_node(path), own_entries(path)
+    try:
+        return await _bootstrap(config, path)
+    except (IdentityFenced, NodeRemoved):
+        if is_new:  # the remedy is another name, which needs an empty directory
+            delete_own_entries(path, keep=before)
+        raise
+
+
+async def _bootstrap(config: NodeConfig, path: Path) -> Bootstrap:
     _check_single_node(path)
-    _check_not_restoring(path)
+    check_not_restoring(path)
     cluster_file = load_cluster_file(path)
     identity = load_directory_identity(path)
     config = with_host_label(_with_address(config, cluster_file))
@@ -171,6 +184,7 @@ async def bootstrap(config: NodeConfig) -> Bootstrap:
         _check_beginning(config, path)
         credentials = _credentials(config, path, new=not (path / STORE).exists())
         cluster_file = _new_cluster(config)
+        credentials = await _ask_to_start(config, path, cluster_file, credentials)  # its disk may have been wiped
         store_cluster_file(path, cluster_file)
     else:
         credentials = _credentials(config, path)
@@ -275,15 +289,6 @@ def _check_single_node(path: Path) -> None:
     """Raise ConfigurationInvalid if `path` belongs to a supervisor. A node would take it for empty, and ignore its data."""
     if (path / PROCESSES_FILE).exists() or process_directories(path):
         raise ConfigurationInvalid(f"{path} holds the data of supervised nodes; start them with --processes", field="processes")
-
-
-def _check_not_restoring(path: Path) -> None:
-    """Raise ConfigurationInvalid if a restore into `path` is still running or was killed."""
-    if (path / RESTORING_FILE).exists():
-        raise ConfigurationInvalid(
-            f"{path} holds an unfinished restore; if it was killed, repeat `moot backup restore` with an empty directory",
-            field="data_dir",
-        )
 
 
 def _check_beginning(config: NodeConfig, path: Path) -> None:
@@ -493,14 +498,15 @@ async def introduce_to(
     *,
     shown: Shown | None = None,
     starting: bool = False,
+    version_min: int = PROTOCOL_VERSION_MIN,
 ) -> JoinAnswer:
     """Introduce this node to another one. Raises Unavailable if that node cannot respond now, or its error if it rejects.
 
     shown: the credentials to present, or None in a plain cluster.
-    starting: see `Introduction`.
+    starting, version_min: see `Introduction`.
     """
     introduction = introduction_of(config, cluster_id, store, wall_ms())
-    introduction = msgspec.structs.replace(introduction, starting=starting)
+    introduction = msgspec.structs.replace(introduction, starting=starting, version_min=version_min)
     if shown is not None:
         introduction = msgspec.structs.replace(introduction, key=shown.key, invitation=shown.invitation, secrets=shown.secrets)
     tls, is_node = (shown.tls, shown.is_node) if shown is not None else (None, is_any_node)
@@ -552,19 +558,23 @@ def check_answer(answer: Introduced, took_ms: float, address: str, cluster_id: b
 async def _ask_to_start(
     config: NodeConfig, path: Path, cluster_file: ClusterFile, credentials: Credentials | None
 ) -> Credentials | None:
-    """Ask peers whether this existing member may start. The start proceeds if none responds.
+    """Ask peers whether this member or initial node may start. The start proceeds if none responds.
 
     Returns the node's credentials, updated if the secrets were rotated while it was offline. An attacker who stole the old
     secrets could impersonate a peer, so the node trusts the majority rather than the first response.
 
-    Raises DirectoryInUse, IdentityFenced if a copy of the directory is running, NodeRemoved, or WrongCluster if `join` names a
-    node of another cluster.
+    Raises DirectoryInUse, IdentityFenced if the name belongs to another directory or a running copy, NodeRemoved, or
+    WrongCluster if `join` names a node of another cluster.
     """
     check_unused(path / STORE)
     identity = load_directory_identity(path)
-    if identity is None:
+    if identity is not None:
+        store, version_min = identity.store, PROTOCOL_VERSION_MIN
+    elif (path / STORE).exists():
         return credentials
-    cluster_id, store = cluster_file.cluster_id, identity.store
+    else:  # the directory has no ID yet, and an older release would register this one
+        store, version_min = os.urandom(node_metadata.STORE_BYTES), STARTING_PROTOCOL_VERSION
+    cluster_id = cluster_file.cluster_id
     shown = credentials.shown(cluster_id, config.node_id) if credentials is not None else None
     named = [split_address(address) for address in config.join]
     own = config.advertised_host, config.advertised_peer_port  # a copy of this node may respond at its old registered address
@@ -572,7 +582,9 @@ async def _ask_to_start(
 
     async def accepts(host: str, port: int) -> JoinAnswer | None:
         try:
-            return await introduce_to(host, port, config, cluster_id, store, shown=shown, starting=True)
+            return await introduce_to(
+                host, port, config, cluster_id, store, shown=shown, starting=True, version_min=version_min
+            )
         except Unavailable as error:
             foreign = isinstance(error.__cause__, ssl.SSLCertVerificationError)
             # If the secrets were never rotated, this node can verify every member of its own cluster.

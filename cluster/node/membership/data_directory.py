@@ -25,6 +25,8 @@ from __future__ import annotations
 import json
 import logging
 import os
+import shutil
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,12 +35,12 @@ from typing import TYPE_CHECKING
 from cluster.core import node_metadata
 from cluster.core.deploy.metadata import read_metadata
 from cluster.durable_files import replace_file, sync_directory
-from cluster.errors import StorageDamaged, WrongCluster
+from cluster.errors import ConfigurationInvalid, StorageDamaged, WrongCluster
 from cluster.ids import NodeId
 from cluster.logs import log_event
 from cluster.node.membership.cluster_file import CLUSTER_FILE
 from cluster.node.power_loss import POWER_FILE
-from cluster.own_folders import keep_private
+from cluster.own_folders import IGNORE_FILE, keep_private
 from cluster.storage.format import NodeIdentity, begin_boot, ensure_format, load_identity, store_identity
 from cluster.storage.reserve import RESERVE_FILE
 
@@ -146,6 +148,27 @@ def process_directories(path: Path) -> dict[int, Path]:
 def holds_node(path: Path) -> bool:
     """Whether a node has stored its identity, secrets or data in this directory."""
     return any((path / name).exists() for name in (STORE, SECRETS, IDENTITY_FILE, CLUSTER_FILE, RESTORING_FILE))
+
+
+def check_not_restoring(path: Path) -> None:
+    """Raise ConfigurationInvalid if a restore into `path` is still running or was killed."""
+    if (path / RESTORING_FILE).exists():
+        raise ConfigurationInvalid(
+            f"{path} holds an unfinished restore; if it was killed, repeat `moot backup restore` with an empty directory",
+            field="data_dir",
+        )
+
+
+def own_entries(path: Path) -> list[Path]:
+    """Return the entries of a data directory that a node has created, in the order of `NAMES`."""
+    return [entry for name in (*NAMES, IGNORE_FILE) for entry in path.glob(name)]
+
+
+def delete_own_entries(path: Path, keep: Collection[Path] = ()) -> None:
+    """Delete what a node has created in a data directory, except for `keep`."""
+    for entry in own_entries(path):
+        if entry not in keep:
+            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
 
 def note_failure(path: Path, error: BaseException) -> None:

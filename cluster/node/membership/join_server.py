@@ -58,6 +58,8 @@ if TYPE_CHECKING:
 
 ACCESS_PROTOCOL_VERSION = 2
 """The first protocol version that supports the system document's channels `join` and `access`."""
+STARTING_PROTOCOL_VERSION = 2
+"""The first protocol version that supports `Introduction.starting`."""
 BUNDLE_PROTOCOL_VERSIONS = {1: 1, 2: 2, 3: 3, 4: 4, 5: 5}
 """For each bundle format, the first protocol version that can run it."""
 INVITATION_LOOK_S = 0.05
@@ -113,6 +115,7 @@ class JoinServer:
     the commit: a commit needs a leader, and there may be no leader until the nodes find each other.
     versions: returns the protocol version of each connected peer.
     secrets: None in a plain cluster.
+    has_address: whether this node advertises an address that others can dial, even if it has not registered it yet.
     routers: admits routers, which are never registered. Without it, their peer IDs are rejected as invalid names.
     """
 
@@ -125,6 +128,7 @@ class JoinServer:
         on_new_address: Callable[[RegisteredNode], None] = lambda node: None,
         versions: Callable[[], Mapping[NodeId, int]] = dict,
         secrets: SharedSecrets | None = None,
+        has_address: bool = True,
         routers: RouterServer | None = None,
     ) -> None:
         self._cluster_id = cluster_id
@@ -134,6 +138,7 @@ class JoinServer:
         self._on_new_address = on_new_address
         self._versions = versions
         self._secrets = secrets
+        self._has_address = has_address
         self._routers = routers
 
     async def answer(self, introduction: Introduction, proof: Proof | None = None) -> Introduced:
@@ -320,9 +325,14 @@ class JoinServer:
             )
 
     def _check_address(self) -> None:
-        """Raise ConfigurationInvalid if this node advertises a wildcard address, which a new node would resolve to itself."""
+        """Raise an error if this node is registered with a wildcard address, which a new node would resolve to itself.
+
+        After a restore or a change of `advertise`, that lasts only until the node has registered again.
+        """
         own = registry.find(self._core.metadata.current.nodes, self._core.node)
         if own is not None and is_wildcard(own.host):
+            if self._has_address:
+                raise Unavailable(f"{own.node} has not registered its address yet", retry_after_ms=500)
             raise ConfigurationInvalid(
                 f"node {own.node} listens on {own.host} and has no advertised address; set `advertise` on {own.node} and "
                 "restart it",

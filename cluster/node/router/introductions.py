@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import ssl
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from cluster.config import NodeConfig, address_text
-from cluster.errors import ConfigurationInvalid, InvitationInvalid, ReleaseMismatch
+from cluster.errors import ConfigurationInvalid, InvitationInvalid, ReleaseMismatch, Unavailable, WrongCluster
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import JoinAnswer, check_accepted, check_answer, introduction_of
 from cluster.node.membership.join_server import wall_ms
@@ -15,8 +16,6 @@ from cluster.node.membership.router_server import ROUTERS_PROTOCOL_VERSION
 from cluster.transport.introduction import NOT_INVITED, Introduced, introduce, is_any_node
 
 if TYPE_CHECKING:
-    import ssl
-
     from cluster.node.router.security import RouterSecurity
 
 
@@ -57,8 +56,18 @@ class Introductions:
             metadata_version=metadata_version,
         )
         is_node = is_any_node if self.security is None else self.security.proof.is_node
-        answer, took_ms = await introduce(host, port, introduction, self._tls, is_node)
+        try:
+            answer, took_ms = await introduce(host, port, introduction, self._tls, is_node)
+        except Unavailable as error:
+            if not isinstance(error.__cause__, ssl.SSLCertVerificationError):
+                raise
+            # The peer is not authenticated, so it must not be able to stop the router.
+            raise Unavailable(
+                f"{error.message}; if the cluster was restored, restart this router with a new credential: moot secrets router"
+            ) from None
         reason, address = answer.failure and answer.failure.reason, address_text(host, port)
+        if reason == WrongCluster.reason:
+            raise WrongCluster(f"{address} now belongs to another cluster; if the cluster was restored, restart this router")
         if reason == InvitationInvalid.reason and answer.release == NOT_INVITED.release:
             raise ConfigurationInvalid(
                 f"{address} belongs to a secure cluster; set router_credential to a file from `moot secrets router`",

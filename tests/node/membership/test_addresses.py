@@ -5,21 +5,24 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, patch
 
 import msgspec
 import pytest
 
 from cluster.access import NO_ACCESS, Access, NodeAccess
 from cluster.config import InitialNode, NodeConfig
-from cluster.errors import ConfigurationInvalid, ReleaseMismatch
+from cluster.errors import ConfigurationInvalid, ReleaseMismatch, Unavailable
 from cluster.ids import NodeId
 from cluster.node.membership.bootstrap import bootstrap, introduce_to, introduction_of
 from cluster.node.membership.cluster_file import load_cluster_file
 from cluster.node.membership.data_directory import load_directory_identity
+from cluster.node.membership.join_server import register_message
+from cluster.node.membership.membership import Membership
 from cluster.shard.model.cluster_metadata import ClusterMetadata
 from cluster.shardmap.nodes import RegisteredNode, Standing
 from cluster.transport.introduction import introduce
-from tests.node.membership.test_bootstrap import a_cluster, boot, configured, known
+from tests.node.membership.test_bootstrap import a_cluster, boot, comes, configured, known
 
 LISTED = (InitialNode(NodeId("n1"), "one", 1, 2, 3), InitialNode(NodeId("n2"), "two", 1, 2, 3))
 
@@ -67,6 +70,7 @@ async def test_a_node_with_others_does_not_start_without_an_address_for_them(tmp
     assert not list((tmp_path / "d").iterdir())
 
 
+@pytest.mark.usefixtures("no_peers")
 async def test_a_node_keeps_its_address_when_later_starts_do_not_name_it(tmp_path: Path) -> None:
     listed = (InitialNode(NodeId("n1"), "one", 4, 5, 6), InitialNode(NodeId("n2"), "two", 1, 2, 3))
     await boot(configured(tmp_path / "d", host="0.0.0.0", initial_nodes=listed, replication_factor=1))
@@ -90,6 +94,22 @@ async def test_a_lone_node_on_all_addresses_serves_and_tells_newcomers_what_it_l
         with pytest.raises(ConfigurationInvalid, match="set `advertise` on n1"):
             await asyncio.wait_for(bootstrap(configured(tmp_path / "d", join=(address,))), 20)
         assert [each.node for each in n1.core.metadata.current.nodes] == ["n1"]
+
+
+async def test_a_newcomer_waits_until_a_restored_node_has_registered_its_address(tmp_path: Path) -> None:
+    async with a_cluster(tmp_path) as (n1, _):
+        own = known(n1, "n1")
+
+        async def register(host: str) -> None:
+            await n1.network.system_document.send("node", register_message(msgspec.structs.replace(own, host=host)))
+            await comes(lambda: known(n1, "n1").host == host)
+
+        with patch.object(Membership, "_register_alone", AsyncMock(return_value=True)):
+            await register("0.0.0.0")
+            with pytest.raises(Unavailable, match="n1 has not registered its address yet"):
+                await introduce_to(own.host, own.peer_port, configured(tmp_path / "d"), b"", bytes(16))
+        await register(own.host)
+        await introduce_to(own.host, own.peer_port, configured(tmp_path / "d"), b"", bytes(16))
 
 
 def test_clients_are_sent_to_the_address_that_a_node_announces_for_them() -> None:

@@ -113,6 +113,7 @@ async def test_two_beginnings_exclude_each_other(tmp_path: Path) -> None:
         await bootstrap(configured(tmp_path / "d", join=("127.0.0.1:9",), initial_nodes=listed, replication_factor=1))
 
 
+@pytest.mark.usefixtures("no_peers")
 async def test_a_list_with_too_many_nodes_leaves_the_directory_empty_for_a_shorter_one(tmp_path: Path) -> None:
     listed = tuple(InitialNode(NodeId(f"n{number}"), f"10.0.0.{number}", *PORTS) for number in range(1, 9))
     with pytest.raises(ConfigurationInvalid, match="at most 7 nodes, not 8"):
@@ -129,6 +130,7 @@ async def test_a_directory_that_knows_its_cluster_needs_nothing_more(tmp_path: P
     assert again.identity.boot_generation == first.identity.boot_generation + 1
 
 
+@pytest.mark.usefixtures("no_peers")
 async def test_a_list_with_other_addresses_of_the_same_nodes_is_ignored_and_one_of_other_nodes_refused(tmp_path: Path) -> None:
     def listed(*names: str, port: int) -> tuple[InitialNode, ...]:
         places = [(port + 10 * place, name) for place, name in enumerate(names)]
@@ -251,9 +253,26 @@ async def test_a_wiped_disk_is_refused_under_its_old_name_and_taken_under_a_new_
         epoch = n1.core.metadata.current.members_epoch
         with pytest.raises(IdentityFenced, match="moot node decommission n2"):
             await bootstrap(configured(tmp_path / "wiped", join=(address,)))
-        assert not (tmp_path / "wiped" / STORE).exists()
+        assert not list((tmp_path / "wiped").iterdir())
         assert n1.core.metadata.current.members_epoch == epoch
-        await boot(configured(tmp_path / "new", "n3", (4, 5, 6), join=(address,)))
+        await boot(configured(tmp_path / "wiped", "n3", (4, 5, 6), join=(address,)))
+
+
+async def test_a_wiped_initial_node_is_refused_before_it_stores_anything(tmp_path: Path) -> None:
+    ports = dict(zip(("n1", "n2"), choose_ports(2, 3), strict=True))
+    listed = tuple(InitialNode(NodeId(name), "127.0.0.1", *own) for name, own in ports.items())
+    settings: dict[str, Any] = {"initial_nodes": listed, "replication_factor": 1, **STEADY}
+    n1, n2 = (Node(configured(tmp_path / name, name, own, **settings)) for name, own in ports.items())
+    async with contextlib.AsyncExitStack() as running:
+        running.enter_context(patch.object(bootstrap_module, "CHECK_S", 20.0))
+        for node in (n1, n2):
+            await node.start()
+            running.push_async_callback(node.stop)
+        await comes(lambda: bool(n1.core.metadata.current.nodes) and bool(known(n1, "n2").directory))
+        (tmp_path / "wiped" / "lost+found").mkdir(parents=True)
+        with pytest.raises(IdentityFenced, match="moot node decommission n2"):
+            await boot(configured(tmp_path / "wiped", "n2", ports["n2"], **settings))
+        assert [each.name for each in (tmp_path / "wiped").iterdir()] == ["lost+found"]
 
 
 async def test_a_removed_node_is_told_so_when_it_comes_back(tmp_path: Path) -> None:
