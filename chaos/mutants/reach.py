@@ -230,6 +230,7 @@ LATE_SURVIVORS = Reach(
 SMALL_LOGS = Reach(
     "small log budgets",
     lambda scenario: scenario.limits.checkpoints and scenario.limits.log_bytes_max < CompactionConfig().bytes_max,
+    first=2022,
 )
 OLD_HISTORY = Reach("old history", lambda scenario: scenario.history_ms < math.inf)
 ARCHIVED_HISTORY = Reach("archives, old history", lambda scenario: ARCHIVES.reaches(scenario) and OLD_HISTORY.reaches(scenario))

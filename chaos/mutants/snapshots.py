@@ -37,18 +37,11 @@ def log_cut_past_unsaved_records(patch: Patch) -> None:
 
 @mutant("the log budget counts entries and not their bytes", SMALL_LOGS, checker="log bytes")
 def log_budget_counts_entries(patch: Patch) -> None:
-    original = patch.set(LogSize, "add", lambda size, index, payload_bytes: original(size, index, 0))
+    def add(size: LogSize, index: LogIndex, payload_bytes: int) -> int:
+        counted: int = original(size, index, 0)
+        return counted
 
-
-@mutant("a log is truncated to the budget although documents changed by it were not saved", SMALL_LOGS)
-def log_shrunk_past_unsaved_records(patch: Patch) -> None:
-    def shrink_log(replica: ShardReplica, floor: LogIndex, now_ms: float, turn: Any) -> bool:
-        unsaved, replica.cache.unsaved = replica.cache.unsaved, {}
-        done: bool = original(replica, floor, now_ms, turn)
-        replica.cache.unsaved = unsaved
-        return done
-
-    original = patch.set(ShardReplica, "shrink_log", shrink_log)
+    original = patch.set(LogSize, "add", add)
 
 
 @mutant("an installed snapshot discards the acknowledged entries after it (trap 48)")

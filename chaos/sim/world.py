@@ -614,8 +614,9 @@ class World:
         """Keep only the general checkers, for a phase that follows the workloads' final checks."""
         connectors = (self.story, self.routers, self.fleet)  # without them, a restarted node would dial no peers
         kept = (self.consensus, self.commands, self.replicas, self.deletions, *connectors)
-        for observers in self.observers.values():
-            observers[:] = [each for each in observers if each in kept]
+        for event, observers in self.observers.items():
+            # New archive objects are still checked, so their checker must still see which entries were given up.
+            observers[:] = [each for each in observers if each in kept or (each is self.archive and event is Observer.applied)]
 
     def operate(self, channel: str, kind: Kind, payload: bytes, on_reply: Callable[[Reply], None]) -> None:
         """Send an operator's command to the system document, and retry until it gets a response."""

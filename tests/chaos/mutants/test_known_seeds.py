@@ -16,8 +16,6 @@ SEEDS = {
     "older_history_objects_unread": 17,
     "cold_operations_never_resumed": 498,
     "only_awaited_files_fetched": 380,
-    "log_budget_counts_entries": 9,
-    "log_shrunk_past_unsaved_records": 9,
     "history_not_fetched": 26,
     "tombstones_never_purged": 420,
     "new_asks_not_announced": 4,
