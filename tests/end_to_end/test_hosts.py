@@ -97,6 +97,7 @@ def test_the_containers_find_each_other_and_know_their_health(machines: Hosts, t
     status = ["moot", "--node-data", str(tmp_path / "n1"), "status", "--wait-healthy", "--timeout", "60"]
     machines.run("n1", status, tmp_path, ENVIRONMENT)
     for name in services:
+        until((tmp_path / f"{name}.log").read_text, lambda log: "this node is ready" in log)
         machines.run(name, ["python", "-m", "cluster.health"], tmp_path, ENVIRONMENT)
     # A further container of the same kind, as a StatefulSet makes it when it is scaled up, joins the first ones.
     own = {

@@ -126,8 +126,8 @@ async def test_a_rolling_restart_fails_no_request(folder: Path, tmp_path: Path) 
                 over.set()
                 pages.stdin.close()
                 await asyncio.to_thread(threads.shutdown)
-            posted = [each.result() for each in posting]
-            output, _ = await asyncio.wait_for(pages.communicate(), WITHIN_S)
+                output, _ = await asyncio.wait_for(pages.communicate(), WITHIN_S)
+    posted = [each.result() for each in posting]
     assert pages.returncode == 0
     print("requests", posted, "messages", output)
     assert min(*posted, *json.loads(output)) > 1
