@@ -104,7 +104,7 @@ class Deletions(Checker):
         states = ((had.state | had.replayable) & applied.runs.keys()) - has.state - has.log
         states = {each for each in states if not excuses.is_erased(document, each)}
         rows = {each for each in had.history - has.history - has.log if not excuses.is_erased(document, each)}
-        rows = {each for each in rows if not excuses.is_old(document, each)}
+        rows = {each for each in rows if not excuses.is_old(document, each, applied.runs[each])}
         # A node deletes a file in which it has found a corrupt chunk, and fetches it again.
         files = {each for each in had.files if deletion.before.has_file(each) and each not in deletion.node.core.files.lacking}
         files -= {each for each in files if has.checkpoints and (each not in has.files or deletion.after.has_file(each))}

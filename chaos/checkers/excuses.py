@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -79,13 +78,13 @@ class Excuses:
         is_isolated = any(command.log_index in each for each in self._isolated.get(document, ()))
         return is_isolated or command.log_index < self._erased.get(document, 0)
 
-    def is_old(self, document: DocumentId, command: Command) -> bool:
-        """Whether a command's history is in cold storage, or past its retention."""
+    def is_old(self, document: DocumentId, command: Command, run: Run) -> bool:
+        """Whether a command's history is in cold storage, or past its retention by true time or by any node's clock."""
         world = self._world
         if command.log_index <= self._offloaded.get(document, 0):
             return True
-        if world.scenario.history_ms == math.inf:
-            return False
+        if world.now_ms - run.at_ms >= world.scenario.history_ms:
+            return True
         newest_ms = max(world.injector.jumped_from_ms, *(each.wall_ms for each in world.nodes.values()))
         return command.time_ms <= newest_ms - world.scenario.history_ms
 
