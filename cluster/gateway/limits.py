@@ -47,6 +47,7 @@ class Limits:
     calls_max: the concurrent RPCs of the whole gateway. Separately, the total number of users on all shared streams must not
         exceed this value.
     unary_open_max: the unary operations that await a reply from the backend.
+    unary_bytes_max: the payloads of the unary operations in progress, which the gateway retains for retries.
     connections_max: the client connections across all protocols. Further ones get an error.
     sockets_max: the WebSockets of the whole gateway.
     ping_ms: the WebSocket ping interval. A WebSocket that stays silent for one interval is closed.
@@ -71,6 +72,7 @@ class Limits:
     users_max: int = 1024
     calls_max: int = 10_000
     unary_open_max: int = 16384
+    unary_bytes_max: int = 64 * 1024 * 1024
     connections_max: int = 16384
     sockets_max: int = 16384
     ping_ms: int = 20_000

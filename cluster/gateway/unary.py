@@ -61,6 +61,8 @@ class UnaryCalls:
         self._stream = backend.open(self._deliver)
         self._waiting: dict[int, asyncio.Future[Reply]] = {}
         self._started: dict[int, _Started] = {}
+        self._payload_bytes = 0
+        """The payloads of the operations in `_started` and in `run`."""
         self._submitting: list[Operation] = []
         self._follow = self._stream.follow
         self._parents: dict[int, str] = {}
@@ -83,6 +85,9 @@ class UnaryCalls:
         """
         if self._closed or len(self._waiting) + len(self._started) >= self._limits.unary_open_max:
             return False
+        if self._payload_bytes >= self._limits.unary_bytes_max:
+            return False
+        self._payload_bytes += len(operation.payload)
         loop = asyncio.get_running_loop()
         if not self._sweeping:
             self._sweeping = True
@@ -109,6 +114,20 @@ class UnaryCalls:
         began: when that attempt started, by the event loop's clock.
         parent: the caller's `traceparent`.
         """
+        size = len(operation.payload)
+        if first is None and size and self._payload_bytes >= self._limits.unary_bytes_max:
+            return failure_of(
+                Overloaded("the unary calls in progress are too large", retry_after_ms=100, limit="unary_bytes_max")
+            )
+        self._payload_bytes += size
+        try:
+            return await self._retry(operation, remaining_ms, first, began, parent)
+        finally:
+            self._payload_bytes -= size
+
+    async def _retry(
+        self, operation: Operation, remaining_ms: float | None, first: Reply | None, began: float | None, parent: str
+    ) -> Reply | Failure:
         loop = asyncio.get_running_loop()
         began = loop.time() if began is None else began
         deadline = (began if remaining_ms is None else loop.time()) + self._allowed_ms(remaining_ms) / 1000
@@ -209,6 +228,7 @@ class UnaryCalls:
             assert isinstance(event, Reply), "this stream has no watches"
             started = self._started.pop(event.id, None)
             if started is not None:
+                self._payload_bytes -= len(started.operation.payload)
                 started.answered(event)
                 continue
             future = self._waiting.get(event.id)

@@ -345,6 +345,26 @@ async def test_calls_beyond_their_bound_are_refused() -> None:
     first.cancel()
 
 
+@pytest.mark.parametrize("fast", [False, True])
+async def test_calls_are_bounded_in_bytes_until_they_end(fast: bool) -> None:
+    backend = EchoBackend()
+    backend.mute = True
+    calls = UnaryCalls(backend, Limits(unary_bytes_max=100), random.Random(1))
+
+    def large() -> Operation:
+        return Operation(0, Kind.SEND.value, "text", "a", "alice@acme", payload=bytes(100), session=b"k")
+
+    first = asyncio.get_running_loop().create_future() if fast else asyncio.ensure_future(calls.run(large(), 60_000))
+    assert not fast or calls.start(large(), 60_000, first.set_result)
+    await eventually(lambda: backend.submitted == 1)
+    assert not calls.start(large(), 60_000, print)
+    refused = await calls.run(large(), 60_000)
+    assert (refused.reason, refused.applied, refused.details) == ("OVERLOADED", "no", {"limit": "unary_bytes_max"})
+    calls._deliver([Reply(1)])
+    await first
+    assert calls.start(large(), 60_000, print)
+
+
 async def test_a_write_that_may_have_run_says_so_if_its_repeat_finds_no_room() -> None:
     """Calls pile up when a leader is lost. The caller was told that nothing had happened, and could send its message twice."""
     backend = EchoBackend()
