@@ -15,10 +15,9 @@ from cluster.ids import Principal
 from cluster.shard.persistence.pending_work import PendingWorkScanner
 from cluster.shard.reads import connections
 from cluster.shard.reads.connections import Connections
-from cluster.shard.reads.fanout import Fanout
+from cluster.shard.reads.fanout import Departure, Fanout
 from cluster.shard.reads.presence import connection_name
 from cluster.shard.reads.waiting_watches import WaitingWatches
-from cluster.shard.reads.watched import WatchedDocument
 
 MUTANTS, mutant = collector()
 
@@ -84,4 +83,10 @@ def lost_for_good(patch: Patch) -> None:
 
 @mutant("the gateway that a client has left ends the connection that the client resumed elsewhere", LOBBIES_BEHIND_A_BALANCER)
 def abandoned_watch_disconnects(patch: Patch) -> None:
-    patch.set(WatchedDocument, "duplicates", lambda watched, viewer: [])
+    def close(fanout: Fanout, stream: Any, watch: int, *, lost: bool = False) -> None:
+        name = fanout._by_watch.get((stream, watch))
+        if name is not None and fanout._watched[name].told:
+            fanout.departed = [*fanout.departed, Departure(name, fanout._watched[name].viewers[stream, watch].connection, lost)]
+        original(fanout, stream, watch, lost=lost)
+
+    original = patch.set(Fanout, "close", close)

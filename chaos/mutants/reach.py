@@ -151,10 +151,7 @@ LOBBIES_AND_LOST_STREAMS = Reach(
     "lobbies, lost streams",
     lambda scenario: LOBBIES.reaches(scenario) and any(isinstance(fault, faults.ClientBreak) for fault in scenario.faults),
 )
-LOBBIES_BEHIND_A_BALANCER = Reach(
-    "lobbies, lost streams, load balancer",
-    lambda scenario: LOBBIES_AND_LOST_STREAMS.reaches(scenario) and is_balanced(scenario.seed),
-)
+LOBBIES_BEHIND_A_BALANCER = Reach("lobbies behind a load balancer", is_balanced)
 LINKS = Reach("links", lambda scenario: any(work.space == "mirror" for work in scenario.work))
 LINKS_IN_RINGS = Reach("links in rings", lambda scenario: any(work.key == "spin0" for work in scenario.work))
 TOO_MANY_LINKS = Reach(

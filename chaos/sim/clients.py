@@ -46,6 +46,7 @@ from cluster.session.identity import RANDOM_BYTES, new_identity
 from cluster.session.operations import Delta, Failure, Found, Kind, Operation, Reply
 
 if TYPE_CHECKING:
+    from chaos.sim.scenario import Scenario
     from chaos.sim.world import World
 
 REDIAL_MS = (5.0, 80.0)
@@ -54,8 +55,10 @@ AWAY_MS = (5.0, 80.0, 300.0, 700.0)
 CLIENT_RESTARTED = "ASKER_GONE"
 """The reason recorded in the history if a client process ends before its response arrives. It is not a cluster error."""
 LOOK_BESIDE_MS = 20.0
-BALANCED_SEEDS = 0.25
-"""The share of seeds in which clients are behind a load balancer, which may take a reconnecting client to any gateway."""
+BALANCED_SEEDS = 0.3
+"""The share of seeds with a lobby in which a load balancer may take a reconnecting client to any gateway."""
+CUTTING_CHANGES, CUTS_MAX = 0.1, 3
+"""The probability per delta that the load balancer cuts a client's stream, and the limit per client."""
 UNARY_TIMEOUT_MS = 3_000.0
 ASKING_SEEDS, ASKING_CHANGES, ASKED_MAX = 0.25, 0.2, 16
 """The share of seeds in which viewers change watch arguments, the probability per delta, and the limit per client."""
@@ -68,9 +71,10 @@ def asker_gone() -> Reply:
     return Reply(0, failure=Failure(CLIENT_RESTARTED, "whoever asked is gone", False, "unknown"))
 
 
-def is_balanced(seed: int) -> bool:
-    """Return whether the clients of a seed are behind a load balancer."""
-    return Streams(seed).named("balancer").random() < BALANCED_SEEDS
+def is_balanced(scenario: Scenario) -> bool:
+    """Return whether the clients of a scenario are behind a load balancer."""
+    has_lobby = any(work.space == "lobby" for work in scenario.work)
+    return has_lobby and Streams(scenario.seed).named("balancer").random() < BALANCED_SEEDS
 
 
 class SessionClient:
@@ -84,7 +88,8 @@ class SessionClient:
         self.stream: SessionStream | None = None
         self._lost: SessionStream | None = None
         """The stream that the network broke. Without a load balancer, the client first reconnects to the same node."""
-        self._is_balanced = is_balanced(world.scenario.seed)
+        self._is_balanced = is_balanced(world.scenario)
+        self._cuts_left = CUTS_MAX if self._is_balanced else 0
         self._source = world.streams.named(f"client/{self.name}")
         settings = Settings(
             window=limits.client_window,
@@ -207,6 +212,9 @@ class SessionClient:
                 self.world.after(self.world.scenario.limits.consume_ms, "call", self._consume, each.watch, size)
                 if self._asking.random() < ASKING_CHANGES and (version := next(self._versions, 0)):
                     self.world.after(0.0, "call", self._ask, each.watch, version)
+                if self._cuts_left and self._source.random() < CUTTING_CHANGES:
+                    self._cuts_left -= 1
+                    self.world.after(0.0, "call", self.lose_stream)
             elif isinstance(each, Ended):
                 self.world.watch_ended(self.name, each.watch, each.failure)
                 self.watching = {name: watch for name, watch in self.watching.items() if watch != each.watch}

@@ -13,10 +13,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from cluster.node.sizing import disk_bytes_max, memory_bytes_max
 from msgspec.structs import asdict
 
 from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample
+from cluster.node.sizing import disk_bytes_max, memory_bytes_max
 
 SAMPLE_S: Final = 10.0
 RUN_S_MIN: Final = 30 * 60.0

@@ -6,13 +6,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from cluster.node.sizing import disk_bytes_max, memory_bytes_max
 
 from chaos.live.processes import NotReached
 from chaos.live.soak.library import Layout, check_book, shelves
 from chaos.live.soak.records import Ending, Injected, Plan, Record, Sample, Stored, Usage, append
 from chaos.live.soak.verdict import judge
 from chaos.live.soak.workload import check_tally
+from cluster.node.sizing import disk_bytes_max, memory_bytes_max
 from tests.cli.terminal import called
 
 Shape = Callable[[float], float]
