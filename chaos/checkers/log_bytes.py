@@ -57,7 +57,9 @@ class LogBytes(Checker):
 
 def _truncatable_bytes(node: SimulatedNode, replica: ShardReplica) -> int:
     """The size of the entries that a replica has applied and that nothing entitles it to keep."""
-    last = replica.settled if replica.archive is None else replica.archive.floor(replica.settled)
+    last = min(replica.settled, replica.raft.persisted_index)  # Raft truncates only what a slow disk has synced
+    if replica.archive is not None:
+        last = replica.archive.floor(last)
     first = max(replica.log.snapshot.index, replica.replay_to) + 1  # a snapshot may have skipped entries
     if last < first or not replica.health.may_apply or replica._snapshot_is_not_enough:
         return 0
