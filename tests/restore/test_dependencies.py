@@ -11,6 +11,8 @@ from cluster.archive.bases import encode_code
 from cluster.archive.names import CODE, DAY_MS, FILES, PACKS, code_name, pack_name
 from cluster.archive.packs import Pack, decode_pack, encode_pack
 from cluster.core.archiving.config import ArchiveConfig
+from cluster.documents.execution.repairs import RepairOrder, WholeState
+from cluster.documents.runtime import RESTORE_CHANNEL
 from cluster.errors import ArchiveDamaged
 from cluster.node.base_checks import BaseChecks
 from cluster.overview.recovery import Recovery, RecoveryInterrupted
@@ -241,21 +243,23 @@ def test_a_plan_that_only_lists_large_files_notices_a_missing_one_but_reads_none
     assert set(plan_restore(Archive(store, films.CLUSTER.hex()), read_files=False).catalog.problems) == {FILES}
 
 
-@pytest.mark.parametrize("kind", [Kind.IMPORT, Kind.FORK], ids=["import", "fork"])
+@pytest.mark.parametrize("kind", [Kind.IMPORT, Kind.FORK, Kind.REPAIR], ids=["import", "fork", "restore"])
 def test_a_plan_reports_a_missing_file_of_a_copied_state(kind: Kind) -> None:
     origin, client = album.opened()
     hash, data = films.hung(client)
     original = record(origin, "wall", "album")
     world, store, client = films.archived(base_every_ms=DAY_MS)
-    world.tell_system("require", {"protocol": 4})
+    world.tell_system("require", {"protocol": 5 if kind is Kind.REPAIR else 4})
     store.run(1_000)
     uploads, code = {hash: album.uploaded(client, "wall", data)["upload"]}, original.code_hash.hex()
-    client.result(Kind.DELETE, "wall", space="album")
+    if kind is not Kind.REPAIR:
+        client.result(Kind.DELETE, "wall", space="album")
     order = {
         Kind.IMPORT: ImportOrder(original.index, code, original.state, uploads=uploads),
         Kind.FORK: ForkOrder("album/wall", (1, original.index), "", code, original.state),
+        Kind.REPAIR: RepairOrder([], "undo", state=WholeState(code, original.state, ())),
     }[kind]
-    client.result(kind, "wall", "", order, space="album")
+    client.result(kind, "wall", RESTORE_CHANNEL if kind is Kind.REPAIR else "", order, space="album")
     store.run(1_500)
     assert plan_restore(Archive(store, films.CLUSTER.hex())).catalog.files_unarchived == 0
     (name,) = films.names(store)

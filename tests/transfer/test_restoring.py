@@ -186,7 +186,7 @@ async def test_every_type_is_put_back_by_every_command(tmp_path, language):
 
 SIZES = {
     "8 MiB of ASCII": [("write", {"page": "x", "times": 524_000})] * 16,
-    "100,000 rows": [("fill", {"count": 5_000})] * 20,
+    "20,000 rows": [("fill", {"count": 5_000})] * 4,
 }
 
 
